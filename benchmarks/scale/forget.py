@@ -52,7 +52,7 @@ class Sender:
 
     def forget(self) -> int:
         """Delete the old events, and return their number."""
-        return self.j.forget_events("hooks/", older_than=PERIOD, with_streams=True, past_failures=True).events
+        return self.j.store.forget_events("hooks/", older_than=PERIOD, with_streams=True, past_failures=True).events
 
     def run_days(self, days: int, daily: int) -> int:
         """Run the service, and return the bytes in use."""
@@ -61,8 +61,8 @@ class Sender:
             self.clock.advance(timedelta(days=1))
             self.forget()
             if self._is_on_postgres:
-                self.j.vacuum()  # a plain VACUUM, in place of autovacuum
-        return self.j.stats().used_bytes
+                self.j.store.vacuum()  # a plain VACUUM, in place of autovacuum
+        return self.j.store.stats().used_bytes
 
 
 def _send(number: int) -> int:
@@ -81,7 +81,7 @@ def _space(new_location: NewLocation, layout: str, options: measure.Options) -> 
     with sender.j:
         early = sender.run_days(days, daily)
         late = sender.run_days(4 * days, daily)
-        if findings := list(sender.j.verify()):
+        if findings := list(sender.j.store.verify()):
             raise AssertionError(findings[0])
     return [f"{early / 1e6:.2f}", f"{late / 1e6:.2f}", f"{late / early:.2f}"]
 

@@ -87,7 +87,7 @@ def _compact_streams(j: Journal, count: int) -> None:
     streams = [f"old-{number}" for number in range(count)]
     j.append_across((stream, "1", "event") for stream in streams)
     for committed in list(j.read()):
-        j.compact(committed.stream, committed.position)
+        j.store.compact(committed.stream, committed.position)
     j.save_cursor(CURSOR, j.head())
 
 

@@ -139,6 +139,6 @@ def _rebuild_seconds(location: str, count: int, disk: Path) -> float:
 def _verify_seconds(location: str) -> float:
     with journal.open(location) as j:
         started = time.perf_counter()
-        if findings := list(j.verify()):
+        if findings := list(j.store.verify()):
             raise RuntimeError(f"verify found {findings[0]}")
         return time.perf_counter() - started

@@ -13,7 +13,6 @@ from typing import Final
 import journal
 from benchmarks.support import measure
 from benchmarks.support.backends import Backend, on_each_backend, vacuum
-from journal.admin import Admin
 from journal.testing import ManualClock
 
 _BATCH: Final = 500
@@ -63,7 +62,7 @@ def _lose_events(folder: Path, location: str, streams: list[str], timer_count: i
     two_hours_ago = ManualClock(time.time_ns() - 7_200 * 10**9)
     with measure.info_lines(log), journal.open(folder / "live", clock=two_hours_ago) as j:
         _in_batches(streams[:timer_count], lambda batch: j.execute(_set_renewals, batch, key=batch[0]))
-        j.backup(folder / "backup")
+        j.store.backup(folder / "backup")
         _in_batches(streams, lambda batch: _append_orders(j, batch))
     journal.restore(folder / "backup", location)
     return log
@@ -95,6 +94,6 @@ def _time_command(arguments: list[str], status: int) -> float:
 
 def _check_holds(location: str, held: int, *, fired: int) -> None:
     with journal.open(location) as j:
-        found = (Admin(j).status().held_streams, j.fire_timers())
+        found = (j.admin.status().held_streams, j.admin.fire_timers())
     if found != (held, fired):
         raise RuntimeError(f"expected {held} held streams and {fired} fired timers, but got {found}")

@@ -67,7 +67,7 @@ def _backup_and_mirror(options: Options, orders: int) -> Iterator[tuple[Path, Pa
             event = j.append(f"order-{number}", EVENT, op_id="placed")
             j.effect(event.effect_key("charge"), run=lambda: "receipt")
         backup, mirror = Path(directory, "backup"), Path(directory, "mirror")
-        j.backup(backup)
+        j.store.backup(backup)
         shutil.copytree(Path(j.path).with_name("mirror"), mirror)
         yield backup, mirror
 

@@ -45,13 +45,20 @@ _RECORD_FIELDS: Final = {
 """Fields compared for the line that reports a record's commit. Other fields may have been added by the application."""
 
 
+class _StoreLike(Protocol):
+    """The part of `StoreAdmin` that an audit reads."""
+
+    def log(self, *, after: int = 0) -> Iterator[LogEntry]: ...
+
+
 class _JournalLike(Protocol):
     """The part of `Journal` that an audit reads."""
 
     @property
     def journal_id(self) -> str: ...
+    @property
+    def store(self) -> _StoreLike: ...
     def head(self) -> int: ...
-    def log(self, *, after: int = 0) -> Iterator[LogEntry]: ...
 
 
 class Discrepancy(msgspec.Struct, frozen=True):
@@ -117,7 +124,7 @@ class LogAudit:
         lines = self._sorted(on_progress)
         line = next(lines, None)
         has_started = False  # Only the line of a commit shows where the logs begin. Others can refer to old records.
-        for entry in self._journal.log(after=self._after):
+        for entry in self._journal.store.log(after=self._after):
             if line is None and entry.position > self._initial_head:
                 break
             has_lines_left = line is not None
@@ -206,7 +213,7 @@ class LogAudit:
 def _last_position_before(j: _JournalLike, since: int) -> int:
     """Return the position after which a period starts. Times need not grow with positions, so this cannot bisect."""
     position = 0
-    for entry in j.log():
+    for entry in j.store.log():
         if entry.kind in ("pruned", "corrupt"):
             continue  # Neither has its original time. A pruned record has the time of the pruning.
         stored_at = int(entry.fields.get("metadata", {}).get(IMPORTED, entry.at))

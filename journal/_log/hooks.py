@@ -65,9 +65,9 @@ class Reducer(_PositionalFields[State_co], frozen=True, kw_only=True):
             event.
         snapshot_every: Save the state after this many events.
         version: Increase it whenever you change the functions or the type. Once the new version has saved a state,
-            `Journal.compact` in a process with an earlier version refuses to delete events that the new one needs.
+            `j.store.compact` in a process with an earlier version refuses to delete events that the new one needs.
         upgrade: Converts a state that an older reducer saved. You need it if you change the reducer after
-            `Journal.compact` has deleted old events, because the state cannot be computed again then. It receives
+            `j.store.compact` has deleted old events, because the state cannot be computed again then. It receives
             the saved state as plain JSON, and returns a value of `type`. The saved state may come from any earlier
             `version`, or from the same `version` if you changed only `type` or `prefix`. In that last case the
             converted state is never saved, so increase `version` too.

@@ -1,4 +1,4 @@
-"""`Journal.import_events`: appends events that have happened elsewhere, with their times and the mark `IMPORTED`."""
+"""`j.store.import_events`: appends events that have happened elsewhere, with their times and the mark `IMPORTED`."""
 
 from __future__ import annotations
 

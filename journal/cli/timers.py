@@ -68,10 +68,10 @@ def cancel_timer(
     This command is provisional.
     """
     stream = common.parse_name(stream)
-    with change_options.open_admin(path, log) as admin:
-        op_id = _find_id(admin.journal.timers(stream), common.parse_name(timer))
+    with common.open_journal(path, readonly=False, log=log) as j:
+        op_id = _find_id(j.timers(stream), common.parse_name(timer))
         try:
-            admin.cancel_timer(stream, op_id, actor=actor, reason=reason)
+            j.admin.cancel_timer(stream, op_id, actor=actor, reason=reason)
         except LookupError as error:
             if not timer:
                 common.fail("missing argument 'TIMER'. To list a stream's timers, pass the stream to `journal show`.")

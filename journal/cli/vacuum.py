@@ -9,5 +9,5 @@ def vacuum(path: JournalPath, as_json: AsJson = False) -> None:
     If the journal is in a local directory, no other process may have it open.
     """
     with open_journal(path, readonly=False) as j:
-        freed = j.vacuum()
+        freed = j.store.vacuum()
     print_report(f"freed {freed:,} bytes", as_json, freed_bytes=freed)

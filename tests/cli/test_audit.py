@@ -17,7 +17,6 @@ import structlog
 import journal
 from journal import EffectUnresolvedError, NotPerformed
 from journal._audit.log_reader import EVENTS
-from journal.admin import Admin
 from tests.support.cli import LogFile, audit_findings, fill, json_logger, log_line, not_found, run, run_json
 from tests.support.operators import BY
 
@@ -54,8 +53,8 @@ def test_log_of_pruned_effects_matches_and_the_journal_exports(tmp_path: Path) -
         j.append("orders", 1, op_id="1")
         j.step("quote", lambda: 1)
         j.effect("mail", run=lambda: "sent", request="bob")
-        j.compact("orders", 1)
-        assert j.prune_effects(settled_before=time.time_ns() + 10**9)
+        j.store.compact("orders", 1)
+        assert j.store.prune_effects(settled_before=time.time_ns() + 10**9)
 
     assert run("audit", "logs", path, log).exit_code == 0
     assert "pruned" in {line.get("kind") for line in run_json("log", path)}
@@ -68,8 +67,8 @@ def test_log_of_erased_events_and_effects_matches(tmp_path: Path) -> None:
     with journal.open(path, logger=json_logger(log)) as j:
         j.append("a", 1, op_id="1")
         j.effect(("mail", "bob"), run=lambda: "sent", request="bob")
-        Admin(j).erase_effect(("mail", "bob"), **BY)
-        Admin(j).erase_stream("a", **BY)
+        j.admin.erase_effect(("mail", "bob"), **BY)
+        j.admin.erase_stream("a", **BY)
 
     assert audit_findings(path, log) == []
 
@@ -97,7 +96,7 @@ def test_line_of_a_record_that_a_restore_has_lost_is_reported(tmp_path: Path, la
     backup, log = tmp_path / "backup", tmp_path / "log.jsonl"
     with journal.open(tmp_path / "journal", logger=json_logger(log)) as j:
         j.append("s", 1, op_id="kept")
-        j.backup(backup)
+        j.store.backup(backup)
         j.append("s", 1, op_id="lost")
     with journal.open(backup, logger=json_logger(log)) as j:
         j.append_all("s", [("new", 1)] * later_events)
@@ -233,8 +232,8 @@ def write_every_record_kind(j: journal.Journal) -> None:
     j.effect(("mail", 1), run=lambda: "message-1", reconcile=not_found)
     j.clear_effect(("mail", 1), reason="it came back")
     j.step("quote", lambda: 1)
-    j.compact("orders", 2)
-    j.reset("orders")
+    j.store.compact("orders", 2)
+    j.store.reset("orders")
     j.append("letters", 1, op_id="1")
     letter = journal.Intent("letter", run=lambda: 1 / 0, request="bob", idempotent=False)
     for _ in range(2):  # The second call makes the effect uncertain.

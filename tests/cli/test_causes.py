@@ -9,7 +9,6 @@ import pytest
 from typer.testing import CliRunner
 
 import journal
-from journal.admin import Admin
 from journal.cli.app import app as cli
 from tests.support.checkout import DECLINED, Checkout
 from tests.support.cli import not_found, printed_command, run, run_json
@@ -46,7 +45,7 @@ def test_incident_with_four_causes_is_cleared_by_the_printed_commands(tmp_path: 
     shop = Checkout(tmp_path)
     shop.cause_incident()
     with journal.open(shop.location) as j, pytest.raises(ValueError, match="needs the outcome NotPerformed"):
-        Admin(j).resolve_all([], journal.Uncertain(), failed=True, actor="a", reason="r")
+        j.admin.resolve_all([], journal.Uncertain(), failed=True, actor="a", reason="r")
     failed = ["resolve", shop.location, "--all", "--failed", "--reason", "new key"]
     resend = [*failed, "--not-performed", "refused", "--resend"]
     assert "several causes" in run(*resend, "--error", "HTTP").stderr
@@ -89,7 +88,7 @@ def test_command_for_a_stuck_consumer_asks_only_about_its_effect(tmp_path: Path,
         j.save_cursor("receipts", 0)
         with pytest.raises(journal.EffectUnresolvedError):
             j.effect(f"{key}0", run=send, reconcile=not_found)
-        effect = Admin(j).attention()[0]
+        effect = j.admin.attention()[0]
         assert (effect.record.phase, effect.cause) == ("uncertain", "OSError: no answer")
 
     paste(tmp_path, "Consumer 'receipts' is stuck", "resolve", "yes\nchecked\nnull\n" * 2)
@@ -101,11 +100,11 @@ def test_failed_idempotent_effect_is_not_uncertain_while_a_consumer_repeats_it()
     with journal.open(":memory:") as j:
         j.append("orders", 1, op_id="1")
         j.save_cursor("receipts", j.recover(0, intents=lambda _: [journal.Intent("mail", run=partial(fail, "down"))]))
-        status = Admin(j).status()
+        status = j.admin.status()
         assert (status.uncertain, status.cursors[0].reason) == (0, "failed")
 
         j.delete_cursor("receipts")
-        assert Admin(j).status().uncertain == 1
+        assert j.admin.status().uncertain == 1
 
 
 @pytest.mark.parametrize("text", ["refused ({}1)", "refused [{}001]", "ACH return R0{}", "550 5.{}.1", "result: {}"])
@@ -113,7 +112,7 @@ def test_errors_with_different_codes_are_different_causes(text: str) -> None:
     with journal.open(":memory:") as j:
         fail_events(j, {"a": text.format(1), "b": text.format(1), "c": text.format(7)})
 
-        assert len({effect.group for effect in Admin(j).attention()}) == 2
+        assert len({effect.group for effect in j.admin.attention()}) == 2
 
 
 @pytest.mark.parametrize(
@@ -131,4 +130,4 @@ def test_lone_number_is_a_code_unlike_an_id_a_time_or_an_amount(text: str, group
     with journal.open(":memory:") as j:
         fail_events(j, errors, is_permanent=True)
 
-        assert len({effect.group for effect in Admin(j).attention(failed=True)}) == groups
+        assert len({effect.group for effect in j.admin.attention(failed=True)}) == groups

@@ -53,7 +53,7 @@ def test_effects_reports_corruption(path: Path) -> None:
 def test_streams_reports_corruption(path: Path) -> None:
     with journal.open(path) as j:
         j.append("payments", 1, op_id="1")
-        j.reset("payments")  # Creates its row. A missing row next to a corrupt one would be reported too.
+        j.store.reset("payments")  # Creates its row. A missing row next to a corrupt one would be reported too.
     with lmdb.open(str(path), lib_version=0) as environment, environment.begin(write=True) as txn:
         txn.put(EPOCHS + b"orders", b"corrupt")
 
@@ -135,7 +135,7 @@ def test_show_exits_with_1_for_an_unknown_key(path: Path) -> None:
 
 def test_show_exits_with_1_for_a_pruned_key(path: Path) -> None:
     with journal.open(path) as j:
-        j.prune_effects(settled_before=2**62)
+        j.store.prune_effects(settled_before=2**62)
 
     result = run("show", path, '["mail",1]', "--json")
 

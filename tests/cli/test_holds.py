@@ -10,7 +10,6 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal
-from journal.admin import Admin
 from tests.support.cli import json_logger, printed_command, run, run_json
 from tests.support.threads import wait_until
 
@@ -51,10 +50,10 @@ def run_printed_commands() -> list[str]:
 def test_lost_dismissal_is_repeated_at_the_current_position(live: Journal, name: str) -> None:
     paid: list[str] = []
     live.recover(name, intents=paying(paid), start="end")
-    live.backup("copy")
+    live.store.backup("copy")
     lost = live.append(name, 1, op_id="1")
-    Admin(live).park_event(name, lost.position, force=True, **SIGNED)
-    Admin(live).dismiss_event(name, lost.position, **SIGNED)
+    live.admin.park_event(name, lost.position, force=True, **SIGNED)
+    live.admin.dismiss_event(name, lost.position, **SIGNED)
     with confirmed() as j:
         j.append(name, 1, op_id="1")
 
@@ -71,10 +70,10 @@ def test_lost_erasures_and_pause_are_repeated_with_the_printed_commands(live: Jo
     live.append(name, "secret", op_id="1")
     live.recover(name, intents=lambda _: [], start="end")
     live.step(("quote", name), lambda: "secret")
-    live.backup("copy")
-    Admin(live).erase_stream(name, **SIGNED)
-    Admin(live).erase_effect(("quote", name), **SIGNED)
-    Admin(live).pause(name, **SIGNED)
+    live.store.backup("copy")
+    live.admin.erase_stream(name, **SIGNED)
+    live.admin.erase_effect(("quote", name), **SIGNED)
+    live.admin.pause(name, **SIGNED)
     with confirmed():
         pass
 
@@ -88,9 +87,9 @@ def test_lost_erasures_and_pause_are_repeated_with_the_printed_commands(live: Jo
 def test_park_that_the_backup_has_is_not_suggested_again(live: Journal) -> None:
     live.recover("pay", intents=lambda _: [], start="end")
     event = live.append("bob", 1, op_id="1")
-    Admin(live).park_event("pay", event.position, force=True, **SIGNED)
-    live.backup("copy")
-    Admin(live).dismiss_event("pay", event.position, **SIGNED)
+    live.admin.park_event("pay", event.position, force=True, **SIGNED)
+    live.store.backup("copy")
+    live.admin.dismiss_event("pay", event.position, **SIGNED)
     with confirmed():
         pass
 
@@ -101,7 +100,7 @@ def test_park_that_the_backup_has_is_not_suggested_again(live: Journal) -> None:
 
 
 def test_status_advises_only_on_the_kinds_that_are_lost(live: Journal) -> None:
-    live.backup("copy")
+    live.store.backup("copy")
     live.append("changed", 1, op_id="1")
     live.append_all("swapped", [("1", 1), ("2", 2)])
     live.append("reordered", 1, op_id="1")
@@ -122,7 +121,7 @@ def test_status_advises_only_on_the_kinds_that_are_lost(live: Journal) -> None:
 
 
 def test_status_names_the_streams_that_only_wait_for_their_release(live: Journal) -> None:
-    live.backup("copy")
+    live.store.backup("copy")
     live.append("ann", 1, op_id="1")
     live.append("bob", 1, op_id="1")
     with confirmed() as j:
@@ -132,7 +131,7 @@ def test_status_names_the_streams_that_only_wait_for_their_release(live: Journal
 
 
 def test_status_says_when_its_list_is_cut(live: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
-    live.backup("copy")
+    live.store.backup("copy")
     for number in range(12):
         live.append(f"order-{number}", 1, op_id="1")
     with confirmed():
@@ -154,7 +153,7 @@ def test_status_prints_the_release_for_the_stream_at_which_recover_has_stopped(l
     paid: list[str] = []
     live.append(name, "ordered", op_id="1")
     live.append("cy", "ordered", op_id="1")
-    live.backup("copy")
+    live.store.backup("copy")
     live.append(name, "cancelled", op_id="2")
     with confirmed() as j:
         assert j.recover("pay", intents=paying(paid), start="beginning").stopped
@@ -174,7 +173,7 @@ def test_status_prints_the_release_for_a_stream_that_has_refused_a_consumer(
     live: Journal, name: str, concurrency: int
 ) -> None:
     live.append("orders", "ordered", op_id="1")
-    live.backup("copy")
+    live.store.backup("copy")
     live.append(name, "restocked", op_id="1")
     with confirmed() as j:
 
@@ -183,7 +182,7 @@ def test_status_prints_the_release_for_a_stream_that_has_refused_a_consumer(
             return []
 
         with j.consumer("stock", intents=intents, start="beginning", concurrency=concurrency):
-            wait_until(lambda: any(cursor.reason == "restored" for cursor in Admin(j).consumers()))
+            wait_until(lambda: any(cursor.reason == "restored" for cursor in j.admin.consumers()))
 
     section = run("status", "copy").stdout.split("Consumer 'stock'")[1]
 
@@ -194,7 +193,7 @@ def test_status_prints_the_release_for_a_stream_that_has_refused_a_consumer(
 
 
 def test_release_with_an_unknown_name_changes_nothing(live: Journal) -> None:
-    live.backup("copy")
+    live.store.backup("copy")
     live.append("order-7", 1, op_id="1")
     with confirmed():
         pass

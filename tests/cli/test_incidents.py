@@ -74,10 +74,10 @@ def test_outage_of_a_mailer_is_cleared_with_one_command(tmp_path: Path, lost: Co
 @pytest.mark.parametrize("invoices", ["lmdb"], indirect=True)
 def test_malformed_command_changes_nothing(invoices: Invoices, command: Command, line: str, message: str) -> None:
     invoices.fail("a")
-    before = list(invoices.j.log())
+    before = list(invoices.j.store.log())
 
     assert message in command(line, 2).stderr
-    assert list(invoices.j.log()) == before
+    assert list(invoices.j.store.log()) == before
 
 
 def test_known_duplicate_is_listed_until_it_is_acknowledged(invoices: Invoices, command: Command) -> None:
@@ -95,7 +95,7 @@ def test_known_duplicate_is_listed_until_it_is_acknowledged(invoices: Invoices, 
 
 def test_restore_is_confirmed_after_showing_what_it_affects(invoices: Invoices, tmp_path: Path) -> None:
     invoices.submit("a", "b")
-    invoices.j.backup(copy := tmp_path / "copy")
+    invoices.j.store.backup(copy := tmp_path / "copy")
 
     for arguments, status in (
         (["status"], 1),

@@ -35,7 +35,7 @@ def log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> bytes:
     with contextlib.closing(logging.FileHandler(ORIGINAL, encoding="utf-8")) as handler:
         logger.addHandler(handler)
         with journal.open("live", logger=logger) as j:
-            j.backup("copy")
+            j.store.backup("copy")
             j.effect(KEY, run=lambda: "sent")
     return ORIGINAL.read_bytes()
 

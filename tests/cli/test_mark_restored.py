@@ -36,7 +36,7 @@ def service() -> Iterator[Interpreter]:
 
 def is_marked(path: Path) -> bool:
     with journal.open(path, readonly=True) as j:
-        return j.restored() is not None
+        return j.admin.restored() is not None
 
 
 @pytest.mark.parametrize("marks", [1, 2])

@@ -507,7 +507,7 @@ def test_corrupt_record_stays_intact_in_the_mirror_through_further_commits_and_a
     flip(SHOP, b"long title", 0)
 
     with journal.open(SHOP) as j, pytest.raises(CorruptRecordError):
-        j.vacuum()  # This begins a new copy in the other file.
+        j.store.vacuum()  # This begins a new copy in the other file.
     sell("ink")
     assert "corrupt row" in status()["mirror_problem"]
     succeed("store", "stop-mirror", SHOP)
@@ -529,7 +529,7 @@ def test_move_and_reindex_need_the_mirror_to_be_forgotten() -> None:
     succeed("store", "stop-mirror", SHOP)
 
     with journal.open(SHOP) as j, pytest.raises(JournalUsageError, match="--forget"):
-        j.reindex()
+        j.store.reindex()
     advice = fail("store", "move", SHOP, "new")
     assert not Path("new").exists()
 

@@ -19,7 +19,7 @@ def empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_every_lost_event_is_listed_and_no_lost_effect_is_repeated() -> None:
     with journal.open("live", logger=json_logger(Path("old.log"))) as j:
-        j.backup("copy")
+        j.store.backup("copy")
         for name in NAMES:
             j.append("orders", name, op_id=name)
             j.effect(name, run=lambda: "sent")

@@ -38,7 +38,7 @@ def _backup(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     NOTES.write_text("precious")
     with journal.open("live") as j:
         j.append("orders", 1, op_id="1")
-        j.backup(RECEIVED)
+        j.store.backup(RECEIVED)
 
 
 def assert_nothing_else_changed() -> None:
@@ -94,7 +94,7 @@ def test_link_in_place_of_the_staging_directory_is_not_followed() -> None:
     Path(".copy.journal-copy").symlink_to(RECEIVED)
 
     with journal.open("live") as j, pytest.raises(OSError, match="journal-copy"):
-        j.backup("copy")
+        j.store.backup("copy")
     assert (RECEIVED / "data.mdb").exists()
 
 
@@ -105,5 +105,5 @@ def test_link_to_the_directory_works() -> None:
     assert list(journal.verify("link")) == []
     assert journal.restore("link", "copy") == 1
     with journal.open("link") as j:
-        j.vacuum()
+        j.store.vacuum()
         assert [event.op_id for event in j.read()] == ["1"]

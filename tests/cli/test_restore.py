@@ -22,7 +22,6 @@ import pytest
 
 import journal
 from journal import Journal
-from journal.admin import Admin
 from tests.support.cli import json_logger, printed_command, run, run_json
 from tests.support.threads import wait_until
 
@@ -44,7 +43,7 @@ def live(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Mon
 @pytest.fixture
 def intent(live: Journal) -> str:
     """Lose the effect `mail-17`, and return the line of its intent."""
-    live.backup("copy")
+    live.store.backup("copy")
     live.effect("mail-17", run=lambda: "sent")
     return next(line for line in LOG.read_text().splitlines(keepends=True) if "effect_intended" in line)
 
@@ -59,7 +58,7 @@ def pay(tx: journal.Transaction, name: str) -> None:
 
 def is_confirmed() -> bool:
     with journal.open("copy", readonly=True) as j:
-        return Admin(j).status().restore is None
+        return j.admin.status().restore is None
 
 
 def call(key: str, **options: Any) -> Any:
@@ -74,12 +73,12 @@ def losses(*names: str) -> list[tuple[Any, ...]]:
 
 
 def test_dry_run_lists_only_the_events_and_erasures_that_were_lost(live: Journal) -> None:
-    admin = Admin(live)
+    admin = live.admin
     live.append("ann", 1, op_id="1")
     admin.erase_stream("ann", **SIGNED)
     live.append("bob", 1, op_id="2")
     live.step("quote", lambda: 1)
-    live.backup("copy")
+    live.store.backup("copy")
     admin.erase_effect("quote", **SIGNED)
     admin.erase_stream("bob", **SIGNED)
     live.execute(open_account, key="open-eve")
@@ -100,7 +99,7 @@ def test_changed_repeat_is_marked_and_allowed_with_the_printed_command(live: Jou
 
     live.recover("wages", intents=intents, start="end")
     live.append("opened", 1, op_id="0")
-    live.backup("copy")
+    live.store.backup("copy")
     live.append_all("wages", [("1", "bob"), ("2", "cy")])
     live.recover("wages", intents=intents)
     with journal.open("copy", logger=json_logger(LOG)) as restored:
@@ -129,7 +128,7 @@ def test_changed_repeat_is_marked_and_allowed_with_the_printed_command(live: Jou
 
 def test_dry_run_offers_no_way_to_allow_a_changed_command(live: Journal) -> None:
     live.append("opened", 1, op_id="0")
-    live.backup("copy")
+    live.store.backup("copy")
     live.execute(pay, "bob", key="may")
     live.effect("wage", run=str)
     with journal.open("copy") as restored:
@@ -154,19 +153,19 @@ def attempt_payout(j: Journal, error: Exception | None = None) -> None:
 
 
 def deny_payout(j: Journal, *, resend: bool = False) -> None:
-    Admin(j).resolve("payout", journal.NotPerformed("checked"), resend=resend, **SIGNED)
+    j.admin.resolve("payout", journal.NotPerformed("checked"), resend=resend, **SIGNED)
 
 
 def test_replayed_resolution_needs_at_if_its_retry_has_paid(live: Journal) -> None:
     attempt_payout(live, TimeoutError())
-    live.backup("copy")
+    live.store.backup("copy")
     deny_payout(live)
     attempt_payout(live)
     with journal.open("copy", grace=0) as j:
         j.confirm_restored(logs=[LOG])
         j.delete_cursor("payouts")  # Otherwise the effect waits for its consumer, and isn't part of any group.
-        (effect,) = Admin(j).attention()
-        assert Admin(j).resolve_all([effect.record.position], journal.NotPerformed("checked"), **SIGNED).changed == 0
+        (effect,) = j.admin.attention()
+        assert j.admin.resolve_all([effect.record.position], journal.NotPerformed("checked"), **SIGNED).changed == 0
     denial = ("--not-performed", "--reason", "checked")
 
     alone = run("resolve", "copy", "payout", *denial)
@@ -181,20 +180,20 @@ def test_replayed_resolution_needs_at_if_its_retry_has_paid(live: Journal) -> No
 
 def test_replayed_resend_of_a_stream_leaves_out_a_logged_success(live: Journal) -> None:
     attempt_payout(live, PermissionError())
-    live.backup("copy")
-    Admin(live).resend_stream("payouts", "payouts", **SIGNED)
+    live.store.backup("copy")
+    live.admin.resend_stream("payouts", "payouts", **SIGNED)
     attempt_payout(live)
 
     with journal.open("copy", grace=0) as j:
         j.confirm_restored(logs=[LOG])
-        change = Admin(j).resend_stream("payouts", "payouts", **SIGNED)
+        change = j.admin.resend_stream("payouts", "payouts", **SIGNED)
 
     assert (change.events, change.left) == (0, 1)
 
 
 def test_status_says_that_a_failed_effect_has_succeeded_after_the_backup(live: Journal) -> None:
     attempt_payout(live, PermissionError())
-    live.backup("copy")
+    live.store.backup("copy")
     deny_payout(live, resend=True)
     attempt_payout(live)
     run_json(*CONFIRM, "--logs", LOG)
@@ -227,11 +226,11 @@ def test_listed_resend_of_a_permanent_failure_pays_once(live: Journal, command: 
     calls: list[str] = []
     live.append("bob", 1, op_id="1")
     recover(live)
-    live.backup("copy")
+    live.store.backup("copy")
     if command == "resolve":
-        Admin(live).resolve("pay", journal.NotPerformed("reopened"), resend=True, **SIGNED)
+        live.admin.resolve("pay", journal.NotPerformed("reopened"), resend=True, **SIGNED)
     else:
-        Admin(live).resend_stream("payouts", "bob", **SIGNED)
+        live.admin.resend_stream("payouts", "bob", **SIGNED)
     if progress != "queued":
         recover(live)
 
@@ -254,32 +253,32 @@ def test_listed_resend_of_a_permanent_failure_pays_once(live: Journal, command: 
 
 def test_cancellation_in_an_impossible_stream_is_an_unreadable_line(live: Journal) -> None:
     live.cron("ann lee", "owed", "0 0 1 1 *", "UTC", name="wages")
-    live.backup("copy")
-    Admin(live).cancel_timer("ann lee", "wages", **SIGNED)
+    live.store.backup("copy")
+    live.admin.cancel_timer("ann lee", "wages", **SIGNED)
     LOG.write_text(LOG.read_text().replace("ann lee", r"\ud800"))
 
     assert "cannot read line" in run(*CONFIRM, "--logs", LOG).stderr
 
 
 def test_dry_run_lists_a_pause_until_it_is_repeated(live: Journal) -> None:
-    admin = Admin(live)
+    admin = live.admin
     for name in ("kept", "resumed", "lost", "repeated"):
         live.recover(name, intents=lambda _: [], start="end")
     admin.pause("kept", **SIGNED)
     admin.pause("resumed", **SIGNED)
     admin.resume("resumed", **SIGNED)
     live.append("ann", 1, op_id="1")
-    live.backup("copy")
+    live.store.backup("copy")
     admin.pause("lost", **SIGNED)
     admin.pause("repeated", **SIGNED)
     with journal.open("copy", logger=json_logger(LOG)) as restored:
-        Admin(restored).pause("repeated", **SIGNED)
+        restored.admin.pause("repeated", **SIGNED)
 
     assert losses("consumer") == [("pause", "lost")]
 
 
 def test_dry_run_leaves_out_repeated_requests(live: Journal) -> None:
-    live.backup("copy")
+    live.store.backup("copy")
     live.append("orders", 1, op_id="first")
     live.execute(open_account, key="open-eve")
     live.append("orders", 2, op_id="last")
@@ -322,22 +321,22 @@ def test_dry_run_lists_only_the_parks_that_were_lost(live: Journal) -> None:
         raise OSError
 
     def park_when_stuck(position: int) -> None:
-        wait_until(lambda: any(cursor.error for cursor in Admin(live).status().cursors))
-        Admin(live).park_event("mailer", position, **SIGNED)
+        wait_until(lambda: any(cursor.error for cursor in live.admin.status().cursors))
+        live.admin.park_event("mailer", position, **SIGNED)
 
     with ThreadPoolExecutor() as pool, contextlib.closing(live):
         pool.submit(live.consume, "mailer", intents=derive, start="beginning")
         park_when_stuck(1)
-        live.backup("copy")
+        live.store.backup("copy")
         park_when_stuck(2)
-        Admin(live).dismiss_event("mailer", 1, **SIGNED)
+        live.admin.dismiss_event("mailer", 1, **SIGNED)
 
     lost = sorted(losses("consumer", "op_id"))
     assert lost == [("dismiss", "mailer", "1"), ("park", "mailer", "2")]
 
 
 def test_dry_run_lists_the_positions_that_the_logs_lack(live: Journal) -> None:
-    live.backup("copy")
+    live.store.backup("copy")
     for number in range(6):
         live.step(str(number), lambda: 1)
     _creation, *lines = LOG.read_text().splitlines(keepends=True)
@@ -367,7 +366,7 @@ def test_confirmation_without_logs_needs_the_option_and_states_the_risk() -> Non
 
 
 def test_added_file_is_not_taken_for_all_the_logs(live: Journal) -> None:
-    live.backup("copy")
+    live.store.backup("copy")
     for number in range(3):
         live.step(str(number), lambda: 1)
     *earlier, last = LOG.read_text().splitlines(keepends=True)
@@ -384,7 +383,7 @@ def test_added_file_is_not_taken_for_all_the_logs(live: Journal) -> None:
 
 def test_logs_that_end_before_the_backup_cause_a_warning(live: Journal, caplog: pytest.LogCaptureFixture) -> None:
     live.append_all("orders", [("1", 1), ("2", 2)])
-    live.backup("copy")
+    live.store.backup("copy")
     LOG.write_text(next(line for line in LOG.read_text().splitlines(keepends=True) if "operation_committed" in line))
 
     assert losses("first", "last") == [("lines", 2, 2)]
@@ -404,7 +403,7 @@ def test_dry_run_counts_the_holds_and_ignores_the_jump_of_an_earlier_restore() -
 
 
 def test_status_lists_the_effects_that_are_missing_since_the_restore(live: Journal) -> None:
-    live.backup("copy")
+    live.store.backup("copy")
     keys = {
         f'["charge",{order}]': live.run_effect(("charge", order), lambda: journal.current_attempt().idempotency_key)
         for order in range(12)
@@ -430,13 +429,13 @@ def test_imported_time_is_not_taken_for_the_time_of_the_backup(live: Journal, is
 
     at = datetime.now(UTC) if is_erased else datetime(2020, 1, 1, tzinfo=UTC)
     live.append("a", 1, op_id="1")
-    live.import_events([{"stream": "b", "op_id": "1", "at": at.isoformat(), "data": 1}])
-    live.backup("copy")
+    live.store.import_events([{"stream": "b", "op_id": "1", "at": at.isoformat(), "data": 1}])
+    live.store.backup("copy")
     live.recover(intents=intents)
 
     with journal.open("copy", grace=0) as j:
         if is_erased:  # The time of the import is then unknown, so the window counts as closed.
-            Admin(j).erase_stream("b", **SIGNED)
+            j.admin.erase_stream("b", **SIGNED)
         j.confirm_restored(logs=[LOG])
         assert bool(j.recover(intents=intents).stopped) == is_erased
 
@@ -486,7 +485,7 @@ def test_cut_line_that_hides_the_next_one_confirms_nothing(live: Journal, intent
 
 @pytest.mark.parametrize("live", ["text"], indirect=True)
 def test_line_that_is_cut_before_the_escaping_of_its_key_confirms_nothing(live: Journal) -> None:
-    live.backup("copy")
+    live.store.backup("copy")
     live.effect("mail\n17", run=lambda: "sent")
     LOG.write_text(LOG.read_text().rpartition(" key_escaping")[0] + "\n")
 
@@ -557,7 +556,7 @@ def test_long_line_is_read_only_within_a_bounded_number_of_wrappers(intent: str,
 
 
 def test_forged_failure_does_not_make_an_effect_run(live: Journal) -> None:
-    live.backup("copy")
+    live.store.backup("copy")
     live.effect("mail-17", run=lambda: "sent")
     forged = {"position": 3, "key": "mail-17", "attempt": 1, "reason": "not-performed", "kind": "durability/effect"}
     json_logger(LOG).warning("effect_failed", journal_id=live.journal_id, **forged)
@@ -599,7 +598,7 @@ def test_line_that_the_service_logs_during_the_confirmation_is_not_taken_for_an_
             j.append("orders", "a repeated request", op_id="18")
 
         with pytest.raises(ValueError, match="from before the restore"):
-            Admin(j).confirm_restored(logs=[rotated_log, new_log], on_progress=serve_request, **SIGNED)
+            j.admin.confirm_restored(logs=[rotated_log, new_log], on_progress=serve_request, **SIGNED)
 
 
 def test_forged_line_does_not_make_an_effect_count_as_done(intent: str) -> None:
@@ -705,10 +704,10 @@ def test_location_in_the_line_of_a_creation_is_not_taken_for_a_record(tmp_path: 
     with contextlib.closing(logging.FileHandler(log)) as handler:
         logger.addHandler(handler)
         with journal.open(tmp_path / name, logger=logger) as j:
-            j.backup(tmp_path / "copy")
+            j.store.backup(tmp_path / "copy")
             j.effect("mail-17", run=lambda: "sent")
 
     assert run("audit", "logs", tmp_path / name, log).exit_code == 0
     with journal.open(tmp_path / "copy") as j:
         j.confirm_restored(logs=[log])
-        assert Admin(j).status().lost_effects == 1
+        assert j.admin.status().lost_effects == 1

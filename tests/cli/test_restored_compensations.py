@@ -74,7 +74,7 @@ def test_seat_that_was_declined_twice_is_held_until_its_last_buyer_is_back(
     log = tmp_path / "old.log"
     original = Shop(new_journal_location(), log)
     with original.open() as j:
-        j.backup(tmp_path / "backup")
+        j.store.backup(tmp_path / "backup")
     for _ in CUSTOMERS:
         original.take_orders()
         original.take_payments()

@@ -8,7 +8,6 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal
-from journal.admin import Admin
 from tests.support.cli import json_logger, run
 from tests.support.restored_payouts import RestoredPayouts
 
@@ -24,7 +23,7 @@ def copy(request: pytest.FixtureRequest, tmp_path: Path) -> str:
 def live(tmp_path: Path, copy: str) -> Iterator[Journal]:
     """Provide a journal whose empty backup has been restored to `copy`."""
     with journal.open(tmp_path / "live", logger=json_logger(tmp_path / "old.log")) as j:
-        j.backup(tmp_path / "backup")
+        j.store.backup(tmp_path / "backup")
         journal.restore(tmp_path / "backup", copy)
         yield j
 
@@ -121,7 +120,7 @@ def test_erased_result_cannot_be_accepted(copy: str) -> None:
     with journal.open(copy) as j:
         j.confirm_restored(without_logs=True)
         j.effect("x", run=lambda: "sent", reconcile=lambda: "found")
-        Admin(j).erase_effect("x", actor="ann", reason="request")
+        j.admin.erase_effect("x", actor="ann", reason="request")
     assert "no found result" in run("resolve", copy, "x", "--as-found", "--reason", "checked").stderr
 
 

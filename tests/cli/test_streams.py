@@ -16,7 +16,7 @@ def test_log_prints_the_latest_events_of_a_stream(tmp_path: Path) -> None:
     expected = run_json("log", tmp_path)[2::2]
     assert run_json("log", tmp_path, "--stream", "ann", "--last", 2) == expected
     with journal.open(tmp_path) as j:
-        j.compact("ann", through=1)
+        j.store.compact("ann", through=1)
     assert run_json("log", tmp_path, "--stream", "ann", "--last", 9) == expected
     assert run_json("log", tmp_path, "--stream", "ann") == expected
     assert "no stream has the name" in run("log", tmp_path, "--stream", "eve").output
@@ -69,7 +69,7 @@ def test_resend_after_a_cancellation_needs_out_of_order(tmp_path: Path) -> None:
 def test_show_prints_the_latest_events_of_a_stream(tmp_path: Path) -> None:
     with journal.open(tmp_path) as j:
         j.append_all("ann", [(f"order-{number}", number) for number in range(25)])
-        j.compact("bob", j.append("bob", 0, op_id="compacted").position)
+        j.store.compact("bob", j.append("bob", 0, op_id="compacted").position)
 
     shown = run("show", tmp_path, "ann")
 

@@ -14,7 +14,6 @@ import pytest
 import journal
 from journal._format.tables import PENDING_TIMERS, TIMER_LISTS
 from journal._storage import scan_all
-from journal.admin import Admin
 from tests.support.cli import json_logger, printed_command, run, run_json
 from tests.support.rows import commit
 from tests.support.timer_incidents import HOSTILE_NAMES, failing_timers, open_in_the_past, set_expiry
@@ -71,7 +70,7 @@ def test_printed_commands_cancel_failing_timers_with_hostile_names(location: str
 def test_stale_timer_is_reported_as_not_retried(location: str) -> None:
     with failing_timers(location, ["order"]) as j:
         j.append("order", "paid", op_id="paid")
-        j.fire_timers()
+        j.admin.fire_timers()
 
     follow_status(location, "Stale timers", "Admin.fire_timer()")
 
@@ -92,7 +91,7 @@ def test_held_timer_fires_after_the_printed_command(location: str, days_ago: int
     follow_status(location, title)
 
     with journal.open(location) as j:
-        assert j.fire_timers() == 1
+        assert j.admin.fire_timers() == 1
 
 
 @pytest.mark.parametrize(
@@ -103,12 +102,12 @@ def test_printed_command_repairs_a_damaged_row(location: str, table: bytes, titl
         set_expiry(j, "order", seconds=-1)
         (row,) = scan_all(j._store, table)
         commit(j, rows=[(row.key, b"\xc1")])
-        assert j.fire_timers() == 0
+        assert j.admin.fire_timers() == 0
 
     follow_status(location, title)
 
     with journal.open(location) as j:
-        assert j.fire_timers() == fired
+        assert j.admin.fire_timers() == fired
 
 
 def test_show_lists_timers_with_commands_that_cancel_them(location: str) -> None:
@@ -169,8 +168,8 @@ def test_lost_changes_to_timers_are_listed_until_they_are_repeated(
     with journal.open(location, logger=logger) as j:
         set_expiry(j, "ann", seconds=-1)
         set_expiry(j, "bob", days=1)
-        j.backup(tmp_path / "backup")
-        j.fire_timers()
+        j.store.backup(tmp_path / "backup")
+        j.admin.fire_timers()
         j.cancel_timers("bob", "expiry", op_id="paid")
         set_expiry(j, "eve/1", days=-8)
     run("cancel-timer", location, "eve/1", "expiry", "--reason", "fraud", "--log", logs[0])
@@ -194,7 +193,7 @@ def test_lost_changes_to_timers_are_listed_until_they_are_repeated(
     assert "cancel_timers()" in status
 
     with journal.open(restored) as j:
-        Admin(j).fire_timer("ann", "ann", actor="ana", reason="restore")
+        j.admin.fire_timer("ann", "ann", actor="ana", reason="restore")
         j.cancel_timers("bob", "expiry", op_id="paid")
         set_expiry(j, "eve/1", days=-8)
     assert run(*printed_command(status, "cancel-timer")).exit_code == 0

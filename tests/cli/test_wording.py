@@ -10,7 +10,6 @@ import pytest
 
 import journal
 from journal import Committed, Intent, NotPerformed, Retry
-from journal.admin import Admin
 from journal.testing import ManualClock
 from tests.support.cli import json_logger, run
 from tests.support.payouts import Payouts
@@ -35,10 +34,10 @@ def test_status_gives_the_end_of_a_grace_period(new_journal_location: Callable[[
     with journal.open(new_journal_location(), clock=clock) as j:
         j.append("orders", 1, op_id="a")
         j.recover("charges", intents=unanswered_charge)
-        assert "The grace period ends at 2030-01-01 12:10:00 UTC." in str(Admin(j).status().cursors[0].advice)
+        assert "The grace period ends at 2030-01-01 12:10:00 UTC." in str(j.admin.status().cursors[0].advice)
 
         clock.advance(600)
-        assert "ends at" not in str(Admin(j).status().cursors[0].advice)
+        assert "ends at" not in str(j.admin.status().cursors[0].advice)
 
 
 def test_status_keeps_the_last_error_while_recover_tries_again(new_journal_location: Callable[[], str]) -> None:
@@ -46,7 +45,7 @@ def test_status_keeps_the_last_error_while_recover_tries_again(new_journal_locat
     with journal.open(new_journal_location()) as j:
 
         def mail() -> None:
-            shown.append(Admin(j).status().cursors[0].error)
+            shown.append(j.admin.status().cursors[0].error)
             raise ConnectionError("503")
 
         j.append("orders", 1, op_id="a")
@@ -73,7 +72,7 @@ def test_wait_for_a_confirmation_logs_no_traceback(tmp_path: Path) -> None:
     log = tmp_path / "log"
     with journal.open(tmp_path / "journal") as j:
         j.append("orders", 1, op_id="a")
-        j.backup(tmp_path / "backup")
+        j.store.backup(tmp_path / "backup")
     assert run("store", "restore", tmp_path / "backup", tmp_path / "restored").exit_code == 0
     log.touch()
 

@@ -10,6 +10,7 @@ import pytest
 
 import journal
 from journal import Journal, Uncertain
+from journal.store import StoreAdmin
 from tests.support.stubs import Stub, unused
 
 
@@ -58,11 +59,12 @@ VALID_ARGUMENTS: dict[str, Any] = {
 PAYLOAD_PARAMETERS = ("data", "request")
 """Parameters that take user data and raise their own error types."""
 
+METHODS = dict(inspect.getmembers(Journal, inspect.isfunction) + inspect.getmembers(StoreAdmin, inspect.isfunction))
 EXCLUDED_METHODS = ("close",)
 
 
 def named_parameters(method: str) -> list[inspect.Parameter]:
-    parameters = list(inspect.signature(getattr(Journal, method)).parameters.values())[1:]
+    parameters = list(inspect.signature(METHODS[method]).parameters.values())[1:]
     return [one for one in parameters if one.kind is not one.VAR_KEYWORD]
 
 
@@ -78,11 +80,12 @@ def call_with(j: Journal, method: str, arguments: dict[str, Any]) -> Any:
         return j.schedule(**{"after": timedelta(days=1), **arguments})
     if method in ("consumer", "projection"):
         return getattr(j, method)(**arguments).__enter__()
-    return getattr(j, method)(**arguments)
+    owner = j if hasattr(Journal, method) else j.store
+    return getattr(owner, method)(**arguments)
 
 
 def each_parameter() -> Iterator[tuple[str, str]]:
-    for method, _ in inspect.getmembers(Journal, inspect.isfunction):
+    for method in METHODS:
         if not method.startswith("_") and method not in EXCLUDED_METHODS:
             for one in named_parameters(method):
                 if one.name not in PAYLOAD_PARAMETERS:

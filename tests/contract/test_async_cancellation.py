@@ -34,7 +34,7 @@ async def cancel_and_wait(task: asyncio.Task[Any]) -> None:
 
 
 async def phases(a: AsyncJournal, key: Any = "k") -> list[str]:
-    return [event.phase for event in await a.history(key)]
+    return [event.phase for event in await asyncio.to_thread(a.store.history, key)]
 
 
 def test_cancelled_end_of_block_still_waits_for_effects_and_closes(path: Path) -> None:
@@ -222,9 +222,7 @@ CALLS: dict[str, Callable[[AsyncJournal], Coroutine[Any, Any, Any]]] = {
     "reconcile": lambda a: a.effect("open", run=unused(), reconcile=unused()),
     "run_effect": lambda a: a.run_effect("new", unused()),
     "step": lambda a: a.step("new", unused()),
-    "resolve": lambda a: a.resolve("open", Uncertain(), expected_position=3, reason="r"),
     "clear_effect": lambda a: a.clear_effect("open", reason="r"),
-    "prune_effects": lambda a: a.prune_effects(settled_before=2**63 - 1, keep=unused()),
     "recover": lambda a: a.recover(intents=lambda c: [Intent("new", run=unused())]),
     "save_cursor": lambda a: a.save_cursor("c", 1),
     "wait": lambda a: a._wait(3),
@@ -525,7 +523,7 @@ def test_system_exit_and_keyboard_interrupt_propagate(
     assert out.value is raised
     j = handles[0].sync
     expected = {"run": ["intent", "released"], "reconcile": ["intent", "released"], "intents": [], "body": []}
-    assert [event.phase for event in j.history("k")] == expected[callback]
+    assert [event.phase for event in j.store.history("k")] == expected[callback]
     j.close()
 
 
@@ -647,13 +645,13 @@ def test_sync_api_on_loop_thread_raises(path: Path) -> None:
                 j.streams,
                 j.head,
                 lambda: j._wait(0),
-                j.stats,
-                j.verify,
+                j.store.stats,
+                j.store.verify,
                 lambda: j.effect("k", run=unused(), reconcile=unused()),
                 lambda: j.run_effect("k", unused()),
                 lambda: j.step("k", unused()),
                 lambda: j.get_effect("k"),
-                lambda: j.history("k"),
+                lambda: j.store.history("k"),
                 j.unfinished,
                 j.effects,
                 lambda: j.clear_effect("k", reason="r"),

@@ -97,13 +97,15 @@ def test_methods_raise_after_close(path: Path) -> None:
             lambda: a.get_effect("k"),
             lambda: a.recover(intents=unused()),
             lambda: a._wait(0),
-            a.stats,
+            lambda: asyncio.to_thread(a.store.stats),
+            lambda: asyncio.to_thread(a.store.verify),
+            lambda: asyncio.to_thread(a.admin.status),
             a.head,
         ]
         for call in calls:
             with pytest.raises(JournalClosedError):
                 await call()
-        for iterate in (a.read, a.effects, a.verify):
+        for iterate in (a.read, a.effects):
             with pytest.raises(JournalClosedError):
                 iterate()
         with pytest.raises(JournalClosedError):
@@ -130,7 +132,10 @@ def test_close_cancels_async_run_after_timeout(path: Path, style: str) -> None:
             await owner
         assert blocker.cancelled_count == 1
         async with journal.open_async(path) as again:
-            assert [event.phase for event in await again.history("k")] == ["intent", "released"]
+            assert [event.phase for event in await asyncio.to_thread(again.store.history, "k")] == [
+                "intent",
+                "released",
+            ]
             outcome = await again.effect("k", run=unused(), reconcile=lambda: "found")
             assert outcome == Accepted("found", "reconcile")
 
@@ -152,7 +157,7 @@ def test_blocked_sync_run_stays_in_flight_after_close(path: Path) -> None:
             with pytest.raises(EffectInFlightError) as caught:
                 await again.effect("k", run=unused(), reconcile=unused())
             assert caught.value.pid == os.getpid()
-            assert [event.phase for event in await again.history("k")] == ["intent"]
+            assert [event.phase for event in await asyncio.to_thread(again.store.history, "k")] == ["intent"]
         blocker.open()
         async with journal.open_async(path, wait_timeout=TIMEOUT_SECONDS) as again:
             outcome = await again.effect("k", run=unused(), reconcile=lambda: "found")
@@ -205,7 +210,10 @@ def test_close_abandons_blocked_reconcile(path: Path, style: str) -> None:
             await owner
         blocker.open()
         async with journal.open_async(path) as again:
-            assert [event.phase for event in await again.history("k")] == ["intent", "released"]
+            assert [event.phase for event in await asyncio.to_thread(again.store.history, "k")] == [
+                "intent",
+                "released",
+            ]
             outcome = await again.effect("k", run=unused(), reconcile=lambda: "found")
             assert outcome == Accepted("found", "reconcile")
 
@@ -334,7 +342,7 @@ def test_two_loops_share_one_handle(path: Path, other: OtherLoop) -> None:
             assert await asyncio.wrap_future(there) == here == [Accepted("proof", "run")] * 20
             assert len(runs) == 20
             assert await a.head() == 80
-            assert [finding async for finding in a.verify()] == []
+            assert await asyncio.to_thread(lambda: list(a.store.verify())) == []
 
     run_async(main(), debug=True)
 
@@ -352,6 +360,9 @@ def test_close_cancels_blocked_run_on_other_loop(path: Path, other: OtherLoop) -
             await asyncio.wrap_future(there)
         assert blocker.cancelled_count == 1
         async with journal.open_async(path) as again:
-            assert [event.phase for event in await again.history("k")] == ["intent", "released"]
+            assert [event.phase for event in await asyncio.to_thread(again.store.history, "k")] == [
+                "intent",
+                "released",
+            ]
 
     run_async(main(), debug=True)

@@ -354,7 +354,7 @@ def test_contended_keys_each_run_once(j: Journal) -> None:
 
     assert results == [[Accepted(index, "run") for index in range(40)]] * 16
     assert [run.count for run in runs.values()] == [1] * 40
-    positions = sorted(e.position for key in runs for e in j.history(key))
+    positions = sorted(e.position for key in runs for e in j.store.history(key))
     assert positions == list(range(1, 81))
 
 

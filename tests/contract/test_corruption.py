@@ -436,11 +436,11 @@ def test_prune_raises_and_keeps_corrupt_effects(open_journal: Open, path: Path) 
     j = open_journal()
 
     with pytest.raises(CorruptRecordError):
-        j.prune_effects(settled_before=2**63 - 1)
+        j.store.prune_effects(settled_before=2**63 - 1)
 
     for key in ("k-123", "first"):
         with pytest.raises(CorruptRecordError):
-            j.history(key)
+            j.store.history(key)
 
 
 def test_corrupt_effect_blocks_compaction_unless_overridden(open_journal: Open, path: Path) -> None:
@@ -453,10 +453,10 @@ def test_corrupt_effect_blocks_compaction_unless_overridden(open_journal: Open, 
     j = open_journal()
 
     with pytest.raises(journal.errors.InvalidCompactionError) as caught:
-        j.compact("s", 1)
+        j.store.compact("s", 1)
 
     assert caught.value.key == key
-    assert j.compact("s", 1, past_effects=[key]) == 1
+    assert j.store.compact("s", 1, past_effects=[key]) == 1
 
 
 @pytest.mark.not_on("win32", reason="LMDB 1.0 cannot create the test's file under Wine")

@@ -271,7 +271,7 @@ def test_rejected_value_is_not_quoted(open_journal: Callable[..., Journal], capl
     with pytest.raises(journal.EffectUnresolvedError) as effect:
         j.effect("k", run=lambda: "SECRET", returns=declared)
 
-    assert "SECRET" not in repr([append.value, effect.value, list(j.log()), caplog.text])
+    assert "SECRET" not in repr([append.value, effect.value, list(j.store.log()), caplog.text])
 
 
 @pytest.mark.parametrize("source", ["run", "not performed", "reconcile", "validate", "reducer"])
@@ -290,5 +290,5 @@ def test_copied_exception_text_is_masked_and_redacted(
         j.append("s", 1, op_id="1") if source in hooks else j.effect("k", run=fail, reconcile=fail)
 
     assert "app:***@db/shop rejected [name]" in str(caught.value)
-    assert not re.search("SECRET|PRIVATE", repr([caught.value, list(j.log()), caplog.text]))
+    assert not re.search("SECRET|PRIVATE", repr([caught.value, list(j.store.log()), caplog.text]))
     assert str(cause) == text

@@ -144,13 +144,13 @@ def test_compaction_frees_space_in_full_journal(small: Journal, size: int) -> No
     fill(small)
     head = small.head()
 
-    assert small.compact("s", head) == head
+    assert small.store.compact("s", head) == head
 
     if size > 100:
         for index in range(count // 40):
             small.append("s", "x" * 100, op_id=f"new-{index}")
         assert accept(small, "k") == Accepted("proof", "run")
-    assert list(small.verify()) == []
+    assert list(small.store.verify()) == []
 
 
 def work_until_full(j: Journal, size: int) -> int:
@@ -192,7 +192,7 @@ def test_large_outcomes_are_recorded_despite_fragmentation(open_journal: Callabl
     with contextlib.suppress(JournalFullError):
         for number in range(10_000):
             j.append("s", "x" * (3_000, 500)[number % 2], op_id=str(number))
-    j.compact("s", j.head() * 9 // 10)
+    j.store.compact("s", j.head() * 9 // 10)
 
     accepted = work_until_full(j, 20_000)
 
@@ -213,9 +213,9 @@ def test_freed_space_is_usable_immediately(open_journal: Callable[..., Journal],
             j.append("filler", "x" * 20_000, op_id=str(number))
 
     if method == "compact":
-        j.compact("filler", j.head())
+        j.store.compact("filler", j.head())
     else:
-        assert j.prune_effects(settled_before=2**62) == effects
+        assert j.store.prune_effects(settled_before=2**62) == effects
 
     assert j.append("s", "tiny", op_id="1").sequence == 1
     assert accept(j, "k") == Accepted("proof", "run")
@@ -235,6 +235,6 @@ def test_compact_and_prune_work_after_outcomes_exhaust_reserve(open_journal: Cal
                 j.effect(keys.pop(), run=unused(), reconcile=Stub("p" * size))
         assert caught.value.reason == "outcome-unrecorded"
 
-    assert j.compact("s", 400) == 400
-    assert j.prune_effects(settled_before=2**62) > 0
-    assert list(j.verify()) == []
+    assert j.store.compact("s", 400) == 400
+    assert j.store.prune_effects(settled_before=2**62) > 0
+    assert list(j.store.verify()) == []

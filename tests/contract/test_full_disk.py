@@ -59,7 +59,7 @@ def fill(j: Journal) -> list[str]:
 def fill_disk(j: Journal, disk: Disk, free_bytes: int = 1024 * 1024) -> list[str]:
     """Limit the growth of the data file, fill it, and return the IDs that were appended."""
     accept(j, "before", "m-0")
-    disk.allow(j.stats().file_bytes + free_bytes)
+    disk.allow(j.store.stats().file_bytes + free_bytes)
     return fill(j)
 
 
@@ -86,12 +86,12 @@ def test_full_disk_rejects_writes_and_allows_reads(j: Journal, disk: Disk, free_
         again = j.append("filler", c.data, op_id=c.op_id)
         assert isinstance(again, Committed)
         assert again.repeated
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
 
 
 def test_append_across_stores_nothing_if_only_its_first_operation_fits(j: Journal, disk: Disk) -> None:
     accept(j, "before")
-    size = j.stats().file_bytes + 1024 * 1024
+    size = j.store.stats().file_bytes + 1024 * 1024
     disk.allow(size)
     transfer = [("ann", "t1", "small"), ("bob", "t1", "x" * size)]
 
@@ -101,7 +101,7 @@ def test_append_across_stores_nothing_if_only_its_first_operation_fits(j: Journa
     assert list(j.read()) == []
     disk.allow_all()
     assert j.append_across(transfer) == list(j.read())
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
 
 
 def pay(tx: Transaction, size: int) -> None:
@@ -116,7 +116,7 @@ def test_full_disk_stores_a_command_with_its_key_or_not_at_all(j: Journal, disk:
         return [(event.sequence, event.repeated) for event in events]
 
     execute(1)
-    disk.allow(j.stats().file_bytes + 300_000)
+    disk.allow(j.store.stats().file_bytes + 300_000)
     with pytest.raises(JournalFullError):
         for number in range(2, 10_000):
             execute(number)
@@ -125,7 +125,7 @@ def test_full_disk_stores_a_command_with_its_key_or_not_at_all(j: Journal, disk:
     assert execute(number - 1) == [(number - 1, True)] * 2
     disk.allow_all()
     assert execute(number) == [(number, False)] * 2
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
 
 
 def test_outcome_is_recorded_if_disk_fills_during_run(j: Journal, disk: Disk) -> None:
@@ -175,7 +175,7 @@ def test_many_effects_in_flight_record_their_outcomes(j: Journal, disk: Disk) ->
     assert [call.result() for call in calls] == [Accepted("m", "run")] * IN_FLIGHT
     assert [run.count for run in runs] == [1] * IN_FLIGHT
     assert [record.phase for record in j.effects(prefix=("k",))] == ["accepted"] * IN_FLIGHT
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
 
 
 def test_open_effects_can_be_settled_on_full_disk(j: Journal, disk: Disk) -> None:
@@ -204,7 +204,7 @@ def test_outcome_larger_than_the_reserve_is_unresolved(j: Journal, disk: Disk) -
     disk.allow_all()
 
     assert j.run_effect("k", lambda: "again") == "again"
-    assert [event.phase for event in j.history("k")][-1] == "accepted"
+    assert [event.phase for event in j.store.history("k")][-1] == "accepted"
 
 
 def test_recovery_raises_on_full_disk_and_resumes_without_duplicates(j: Journal, disk: Disk) -> None:
@@ -233,7 +233,7 @@ def test_existing_cursor_can_advance_on_full_disk(j: Journal, disk: Disk) -> Non
     fill_disk(j, disk)
 
     j.save_cursor("reader", j.head())
-    j.compact("filler", j.head())
+    j.store.compact("filler", j.head())
 
     assert j.append("filler", "more", op_id="more").sequence > 0
 
@@ -246,14 +246,14 @@ def test_freed_pages_are_reused_on_full_disk(j: Journal, disk: Disk, method: str
     fill_disk(j, disk)
 
     if method == "compact":
-        j.compact("filler", j.head())
+        j.store.compact("filler", j.head())
     else:
-        assert j.prune_effects(settled_before=2**62) == 21
+        assert j.store.prune_effects(settled_before=2**62) == 21
 
     for number in range(20):
         j.append("s", "tiny", op_id=str(number))
     assert accept(j, "k") == Accepted("proof", "run")
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
 
 
 def test_writes_resume_when_space_is_available(open_journal: Callable[..., Journal], j: Journal, disk: Disk) -> None:
@@ -268,7 +268,7 @@ def test_writes_resume_when_space_is_available(open_journal: Callable[..., Journ
     again = open_journal()
     assert [c.op_id for c in again.read("filler")] == appended
     assert again.append("s", 2, op_id="2").sequence == 2
-    assert list(again.verify()) == []
+    assert list(again.store.verify()) == []
 
 
 def test_journal_opens_on_full_disk(open_journal: Callable[..., Journal], j: Journal, disk: Disk) -> None:

@@ -60,7 +60,7 @@ def test_append_interrupted_at_any_line_is_atomic(
         assert count > 2
         assert [committed.op_id for committed in j.read("orders")] == [str(number) for number in range(count)]
         assert (j.load("orders").state, j.head()) == (count, count)
-        assert list(j.verify(deep=True)) == []
+        assert list(j.store.verify(deep=True)) == []
 
 
 @pytest.mark.slow
@@ -92,7 +92,7 @@ def test_effect_interrupted_at_any_line_runs_at_most_once(
 
         assert set(delivered.values()) == {1}
         assert j.unfinished() == []
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []
 
 
 WITHIN: dict[str, Callable[[Any, Callable[[], Any]], object]] = {

@@ -53,11 +53,11 @@ def test_event_has_the_kind_of_its_record(logged_journal: Journal, logger: Recor
     j.append("s", 1, op_id="1")
     accept(j, "k")
     j.step("k", lambda: 1)
-    j.compact("s", 1)
-    j.reset("s")
+    j.store.compact("s", 1)
+    j.store.reset("s")
 
     kinds = ["operation", "durability/effect", "durability/effect", "durability/step", "compaction", "reset"]
-    assert [line.values["kind"] for line in logger.lines] == [entry.kind for entry in j.log()] == kinds
+    assert [line.values["kind"] for line in logger.lines] == [entry.kind for entry in j.store.log()] == kinds
 
 
 def test_append_is_logged(logged_journal: Journal, logger: RecordingLogger) -> None:
@@ -231,7 +231,7 @@ def test_rejected_values_are_not_logged_or_recorded(
 
     assert len(logger.named("effect_unresolved")) == len(invalid_calls)
     assert [line for line in logger.lines if "hunter2" in repr(line)] == []
-    assert "hunter2" not in repr([logged_journal.history(key) for key in "erna"])
+    assert "hunter2" not in repr([logged_journal.store.history(key) for key in "erna"])
     assert "hunter2" not in repr(logged_journal.unfinished())
 
 

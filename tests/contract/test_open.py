@@ -36,7 +36,7 @@ def test_fresh_journal_is_empty(j: Journal) -> None:
     assert list(j.effects()) == []
     assert j.unfinished() == []
     assert j.get_effect("k") is None
-    assert j.history("k") == []
+    assert j.store.history("k") == []
     assert j.cursor("c") == 0
 
 
@@ -64,12 +64,18 @@ def test_all_data_survives_reopening(open_journal: Callable[..., Journal]) -> No
     accept(first, "k", {"id": 7})
     first.step("k", lambda: "computed")
     first.save_cursor("c", 1)
-    before = (list(first.read()), list(first.effects()), first.history("k"), first.head(), first.cursor("c"))
+    before = (list(first.read()), list(first.effects()), first.store.history("k"), first.head(), first.cursor("c"))
     first.close()
 
     again = open_journal()
 
-    assert (list(again.read()), list(again.effects()), again.history("k"), again.head(), again.cursor("c")) == before
+    assert (
+        list(again.read()),
+        list(again.effects()),
+        again.store.history("k"),
+        again.head(),
+        again.cursor("c"),
+    ) == before
     assert again.step("k", unused()) == "computed"
 
 
@@ -142,7 +148,7 @@ def do_nothing(tx: object) -> None:
 METHODS: dict[str, Callable[[Journal], Any]] = {
     "append": lambda j: j.append("s", 1, op_id="1"),
     "append_all": lambda j: j.append_all("s", [("1", 1)]),
-    "import_events": lambda j: j.import_events([{"stream": "s", "op_id": "new", "at": 10**18, "data": 1}]),
+    "import_events": lambda j: j.store.import_events([{"stream": "s", "op_id": "new", "at": 10**18, "data": 1}]),
     "append_across": lambda j: j.append_across([("s", "1", 1)]),
     "execute": lambda j: j.execute(do_nothing, key="1"),
     "find": lambda j: j.find("s", "1"),
@@ -150,17 +156,17 @@ METHODS: dict[str, Callable[[Journal], Any]] = {
     "read": lambda j: list(j.read()),
     "streams": lambda j: j.streams(),
     "head": lambda j: j.head(),
-    "stats": lambda j: j.stats(),
+    "stats": lambda j: j.store.stats(),
     "effect": lambda j: j.effect("k", run=unused(), reconcile=unused()),
     "run_effect": lambda j: j.run_effect("k", unused()),
     "step": lambda j: j.step("k", unused()),
     "get_effect": lambda j: j.get_effect("k"),
     "unfinished": lambda j: j.unfinished(),
     "effects": lambda j: list(j.effects()),
-    "history": lambda j: j.history("k"),
+    "history": lambda j: j.store.history("k"),
     "resolve": lambda j: j.resolve("k", journal.Uncertain(), expected_position=1, reason="r"),
     "clear_effect": lambda j: j.clear_effect("k", reason="r"),
-    "prune_effects": lambda j: j.prune_effects(settled_before=1, keep=unused()),
+    "prune_effects": lambda j: j.store.prune_effects(settled_before=1, keep=unused()),
     "recover": lambda j: j.recover(0, intents=unused()),
     "save_cursor": lambda j: j.save_cursor("c", 0),
     "cursor": lambda j: j.cursor("c"),
@@ -401,7 +407,7 @@ def test_journal_cannot_be_pickled_or_copied(path: Path, duplicate: Callable[[An
 def test_results_are_immutable(j: Journal) -> None:
     c = j.append("s", 1, op_id="1")
     outcome = accept(j, "k")
-    values = [c, outcome, j.get_effect("k"), j.history("k")[0], j.stats()]
+    values = [c, outcome, j.get_effect("k"), j.store.history("k")[0], j.store.stats()]
 
     for value in values:
         name = type(value).__struct_fields__[0] if hasattr(type(value), "__struct_fields__") else "position"

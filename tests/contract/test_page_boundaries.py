@@ -44,17 +44,17 @@ def place_orders(j: Journal, stream: str = "orders") -> None:
 def forget_orders(j: Journal, clock: Clock) -> int:
     j.save_cursor("reader", j.head())
     clock.advance(2 * DAY)
-    return j.forget_events("orders", older_than=timedelta(days=1)).events
+    return j.store.forget_events("orders", older_than=timedelta(days=1)).events
 
 
 @pytest.mark.slow
 def test_every_imported_event_is_read(j: Journal) -> None:
-    j.import_events({"stream": "orders", "op_id": name, "at": 10**18, "data": name} for name in NAMES)
+    j.store.import_events({"stream": "orders", "op_id": name, "at": 10**18, "data": name} for name in NAMES)
 
     assert [event.data for event in j.read()] == NAMES
     assert [event.data for event in j.read("orders", backwards=True)] == NAMES[::-1]
     assert [event.data for event in islice(j.follow(after=0), len(NAMES))] == NAMES
-    assert [entry.position for entry in j.log()] == list(range(1, j.head() + 1))
+    assert [entry.position for entry in j.store.log()] == list(range(1, j.head() + 1))
 
 
 @pytest.mark.lmdb
@@ -91,13 +91,13 @@ def test_new_tag_finds_and_verifies_every_event(j: Journal, open_journal: Open) 
         assert [event.op_id for event in j.read(by_shop("north"))] == NAMES
         j.close()
 
-    (finding,) = open_journal(events=Ordered, tags=[changed], readonly=True).verify(deep=True)
+    (finding,) = open_journal(events=Ordered, tags=[changed], readonly=True).store.verify(deep=True)
     assert f"lacks {len(NAMES)} events" in finding.problem
 
 
 def test_projection_gets_every_event(j: Journal) -> None:
     applied: list[Committed] = []
-    j.import_events({"stream": "orders", "op_id": str(n), "at": 10**18 + n, "data": "tea"} for n in range(24))
+    j.store.import_events({"stream": "orders", "op_id": str(n), "at": 10**18 + n, "data": "tea"} for n in range(24))
 
     with j.projection("sales", apply=applied.extend, checkpoint=lambda: applied[-1].position if applied else 0):
         j.wait_for_cursor("sales", j.head())
@@ -119,7 +119,7 @@ def test_every_old_event_is_forgotten(j: Journal, clock: Clock) -> None:
         place_orders(j, stream)
 
     assert forget_orders(j, clock) == len(streams) * len(NAMES)
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
 
 
 @pytest.mark.lmdb
@@ -152,7 +152,7 @@ def test_every_saved_reducer_keeps_its_events(open_journal: Open, clock: Clock) 
     streams = ["orders-1", "orders-2", "orders-3"]
     with open_journal(state=[sum_reducer("total", prefix=stream) for stream in streams]) as j:
         for stream in streams:
-            j.compact(stream, j.append(stream, {"n": 1}, op_id="compacted").position)
+            j.store.compact(stream, j.append(stream, {"n": 1}, op_id="compacted").position)
     j = open_journal()
     for stream in streams:
         j.append(f"{stream}/without-snapshot", {"n": 1}, op_id="needed")
@@ -165,11 +165,11 @@ def test_every_saved_reducer_keeps_its_events(open_journal: Open, clock: Clock) 
 
 def test_compaction_drops_every_payload(j: Journal) -> None:
     j.append_all("orders", [(name, "a secret") for name in NAMES])
-    assert "a secret" in repr(list(j.log()))
+    assert "a secret" in repr(list(j.store.log()))
 
-    j.compact("orders", j.head())
+    j.store.compact("orders", j.head())
 
-    assert "a secret" not in repr(list(j.log()))
+    assert "a secret" not in repr(list(j.store.log()))
 
 
 @pytest.mark.lmdb
@@ -179,11 +179,11 @@ def test_rewritten_file_has_every_row(j: Journal, method: str) -> None:
     for name in NAMES:
         j.save_cursor(name, 1)
 
-    getattr(j, method)()
+    getattr(j.store, method)()
 
     assert [event.op_id for event in j.read("orders")] == NAMES
     assert [cursor.name for cursor in j.cursors()] == NAMES
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
 
 
 def test_restored_backup_has_every_row(j: Journal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -191,7 +191,7 @@ def test_restored_backup_has_every_row(j: Journal, tmp_path: Path, monkeypatch: 
     for name in NAMES:
         j.save_cursor(name, 1)
 
-    j.backup(tmp_path / "backup")
+    j.store.backup(tmp_path / "backup")
     monkeypatch.setattr("journal._storage.PAGE_BYTES_MAX", 4_096)
     journal.restore(tmp_path / "backup", tmp_path / "restored")
 

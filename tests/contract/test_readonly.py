@@ -36,7 +36,9 @@ def do_nothing(tx: object) -> None:
 
 WRITES: dict[str, Callable[[Journal, Any], Any]] = {
     "append": lambda j, called: j.append("s", 2, op_id="2"),
-    "import_events": lambda j, called: j.import_events([{"stream": "s", "op_id": "new", "at": 10**18, "data": 1}]),
+    "import_events": lambda j, called: j.store.import_events(
+        [{"stream": "s", "op_id": "new", "at": 10**18, "data": 1}]
+    ),
     "append_across": lambda j, called: j.append_across([("s", "2", 2)]),
     "append_all": lambda j, called: j.append_all("s", [("2", 2)]),
     "execute": lambda j, called: j.execute(do_nothing, key="1"),
@@ -47,7 +49,7 @@ WRITES: dict[str, Callable[[Journal, Any], Any]] = {
     "step": lambda j, called: j.step("new", called),
     "resolve": lambda j, called: j.resolve("open", Uncertain(), expected_position=_position(j, "open"), reason="r"),
     "clear_effect": lambda j, called: j.clear_effect("accepted", reason="r"),
-    "prune_effects": lambda j, called: j.prune_effects(settled_before=2**63 - 1, keep=called),
+    "prune_effects": lambda j, called: j.store.prune_effects(settled_before=2**63 - 1, keep=called),
     "save_cursor": lambda j, called: j.save_cursor("c", 2),
 }
 
@@ -88,7 +90,7 @@ def test_all_queries_work(reader: Journal) -> None:
     assert [r.key for r in reader.unfinished()] == ["failed", "open"]
     assert phases(reader, "accepted") == ["intent", "accepted"]
     assert reader.cursor("c") == 1
-    assert reader.stats() is not None
+    assert reader.store.stats() is not None
 
 
 def test_settled_operations_are_recovered(reader: Journal) -> None:

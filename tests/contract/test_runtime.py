@@ -28,7 +28,7 @@ def test_each_in_memory_journal_is_new(tmp_path: Path, monkeypatch: pytest.Monke
     with journal.open(":memory:") as first, journal.open(":memory:") as second:
         accept(first, "k")
 
-        assert (first.stats().effects, second.head(), list(tmp_path.iterdir())) == (1, 0, [])
+        assert (first.store.stats().effects, second.head(), list(tmp_path.iterdir())) == (1, 0, [])
 
 
 def test_home_directory_is_expanded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -67,7 +67,7 @@ def test_secrets_stay_out_of_errors_logs_and_records(open_journal: Callable[...,
     with pytest.raises(EffectConflictError) as conflict:
         accept(j, "done", request=2)
 
-    assert "SECRET" not in repr([unresolved.value, conflict.value, logger.lines, j.history("k")])
+    assert "SECRET" not in repr([unresolved.value, conflict.value, logger.lines, j.store.history("k")])
     assert unresolved.value.__cause__ is original
 
 

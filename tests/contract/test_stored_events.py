@@ -94,7 +94,7 @@ def test_envelopes_in_a_compacted_state_keep_their_stored_form(tmp_path: Path, c
 
     blog = Reducer(lambda: cls(posts=[]), apply, cls, envelope=True)
     with journal.open(tmp_path, events=str, state=blog, clock=lambda: 9) as j:
-        j.compact("blog", j.append("blog", "old", op_id="1").position)
+        j.store.compact("blog", j.append("blog", "old", op_id="1").position)
 
     with journal.open(tmp_path, events=str, state=blog) as j:
         assert j.load("blog").state.posts == [Envelope("old", sequence=1, op_id="1", actor="", at=9)]

@@ -274,7 +274,7 @@ def test_modifying_a_record_does_not_change_the_stored_proof(j: Journal) -> None
     record = j.get_effect("k")
     assert record is not None
     record.proof["list"].append(2)
-    j.history("k")[-1].proof["list"].append(2)
+    j.store.history("k")[-1].proof["list"].append(2)
 
     assert j.effect("k", run=unused(), reconcile=unused()) == Accepted({"list": [1]}, "run")
 
@@ -364,7 +364,7 @@ def test_untagged_union_keeps_classes_with_the_same_fields_apart(open_journal: C
     with open_journal(events=Event, state=reducer) as j:
         j.append_all("s", list(zip("abc", events, strict=True)))
         assert [committed.data for committed in j.read()] == events
-        j.compact("s", j.head())
+        j.store.compact("s", j.head())
 
     j = open_journal(events=Event, state=reducer)
     assert j.load("s").state == events
@@ -413,7 +413,7 @@ def test_operation_keeps_its_spelling_but_a_resend_may_differ(open_journal: Call
 
     assert j.append("s", resent, op_id="a").repeated
     assert repr(next(j.read()).data) == repr(sent)
-    j.compact("s", 1)
+    j.store.compact("s", 1)
     assert j.append("s", resent, op_id="a").repeated
 
 

@@ -10,7 +10,6 @@ import pytest
 
 import journal
 from journal._runtime import type_check
-from journal.admin import Admin
 from tests.support.interpreter import Interpreter
 from tests.support.models import struct
 from tests.support.postgres import connect
@@ -84,4 +83,4 @@ def test_read_only_handle_is_refused_when_it_enqueues(postgres_url: str, postgre
     with journal.open(postgres_url, events=Renamed, readonly=True) as j, connect(postgres_server) as db:
         with db.transaction(), pytest.raises(TypeError, match="loses 'discount'"):
             j.enqueue(db, "sales", Renamed(), op_id="2")
-        assert len(Admin(j).outbox()) == 1
+        assert len(j.admin.outbox()) == 1

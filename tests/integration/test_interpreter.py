@@ -24,7 +24,8 @@ with journal.open("j", events=Model | Plain, state=journal.Reducer(int, lambda n
     intents = lambda c: [journal.Intent(c.op_id, lambda: 1 / 0, reconcile=str, request=c.data)]
     for _ in range(2):
         j.recover(intents=intents, concurrency=2)
-    j.compact("s", 1, past_effects=["1"]), list(j.verify(deep=True)), j.backup("backup"), j.vacuum()
+    j.store.compact("s", 1, past_effects=["1"]), list(j.store.verify(deep=True))
+    j.store.backup("backup"), j.store.vacuum()
 # Forks wait for these two imports.
 print(sorted(set(sys.modules) - imported - {"lmdb._envid", "pydantic.type_adapter"}))
 """

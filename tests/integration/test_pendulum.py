@@ -71,7 +71,7 @@ def test_duration_that_a_hook_encodes_keeps_its_digest_of_rc7() -> None:
 
 
 def test_import_keeps_the_time_of_an_event(j: Journal) -> None:
-    j.import_events([{"stream": "ann", "op_id": "1", "data": "joined", "at": NOON}])
+    j.store.import_events([{"stream": "ann", "op_id": "1", "data": "joined", "at": NOON}])
     assert [event.at for event in j.read()] == [NOON.int_timestamp * 10**9]
 
 
@@ -96,9 +96,9 @@ def test_options_take_a_duration(j: Journal, clock: ManualClock, duration: timed
     assert Retry(initial=duration, maximum=duration).delay(1) == RetryAfter(duration).delay == 12 * 3600
 
     clock.advance(timedelta(hours=11))
-    assert j.forget_events("ann", older_than=duration).events == 0
+    assert j.store.forget_events("ann", older_than=duration).events == 0
     clock.advance(timedelta(hours=2))
-    assert j.forget_events("ann", older_than=duration).events == 1
+    assert j.store.forget_events("ann", older_than=duration).events == 1
 
 
 def test_prune_takes_a_datetime() -> None:

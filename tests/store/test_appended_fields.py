@@ -12,7 +12,6 @@ import pytest
 
 import journal
 from journal._runtime.handle import is_postgres_url
-from journal.admin import Admin
 from tests.conftest import ROOT
 from tests.support.interpreter import Interpreter
 from tests.support.postgres import sql
@@ -44,7 +43,7 @@ FINISH = """
 with journal.open(location) as j:
     j.append("last", "placed", op_id="1")
     assert fulfil(j) == ["last"]
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
 """
 
 
@@ -78,17 +77,17 @@ def test_records_with_unknown_fields_are_continued_copied_and_rewritten(
     later_version.run(START)
 
     with journal.open(location) as j:
-        j.backup(tmp_path / "backup")  # A backup and a restore both verify their copy.
+        j.store.backup(tmp_path / "backup")  # A backup and a restore both verify their copy.
         assert b"a later field" in (tmp_path / "backup" / "data.mdb").read_bytes()
         journal.restore(tmp_path / "backup", new_journal_location())
         assert fulfil(j) == ["waiting"]
         assert [timer.state for timer in j.timers()] == ["pending"]
 
-        assert Admin(j).erase_stream("erased", actor="ann", reason="request")
-        j.compact("compacted", j.head())
-        j.forget_events(older_than=timedelta(microseconds=1), prefix="forgotten")
+        assert j.admin.erase_stream("erased", actor="ann", reason="request")
+        j.store.compact("compacted", j.head())
+        j.store.forget_events(older_than=timedelta(microseconds=1), prefix="forgotten")
         assert j.get_effect(("forgotten", 1, "1", "charge")) is None
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []
     if is_postgres_url(location):
         assert sql(location, "SELECT DISTINCT phase FROM effects") == [("accepted",)]
 

@@ -64,7 +64,7 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Store]:
     with journal.open(location or request.getfixturevalue(url_fixture)) as j:
         yield j._store
         if j._store.closed_reason is None:
-            assert list(j.verify()) == []
+            assert list(j.store.verify()) == []
 
 
 def commit(store: Store, *requests: Write | Decision) -> list[Any]:

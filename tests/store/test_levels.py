@@ -105,6 +105,6 @@ def test_read_only_handle_makes_no_backup_once_the_level_is_higher(location: str
         raise_level(location)
 
         with pytest.raises((UnsupportedFormatError, JournalClosedError)):
-            j.backup(tmp_path / "backup")
+            j.store.backup(tmp_path / "backup")
 
     assert not (tmp_path / "backup").exists()

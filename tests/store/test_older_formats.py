@@ -16,7 +16,6 @@ from journal._format.records import CompactionRecord, SubmissionRecord
 from journal._log.tag_declarations import DeclaredTag
 from journal._runtime.handle import is_postgres_url
 from journal._storage import CURSORS, META, RESTORED_KEY, digest
-from journal.admin import Admin
 from journal.errors import IdentityConflictError, UnsupportedFormatError
 from tests.support import cli, models, rows
 from tests.support.golden import DATA
@@ -110,9 +109,9 @@ def test_stored_payload_with_outer_spaces_is_verified_and_copied(
             j.append_all("numbers", [("1", [1, False, 1])])
         assert b" [1,false,1] \n" in (tmp_path / "journal" / "data.mdb").read_bytes()
 
-        j.backup(tmp_path / "backup")
+        j.store.backup(tmp_path / "backup")
 
-        assert list(j.verify()) == list(journal.verify(tmp_path / "backup")) == []
+        assert list(j.store.verify()) == list(journal.verify(tmp_path / "backup")) == []
         assert j.append("numbers", [1, False, 1], op_id="1").repeated
 
 
@@ -161,12 +160,12 @@ def test_cursor_whose_failure_has_no_delay_field_continues(shop: Shop) -> None:
 
 def test_restore_without_the_field_for_pass_logged_counts_as_confirmed(shop: Shop) -> None:
     shop.lose()
-    restore = shop.j.restored()
+    restore = shop.j.admin.restored()
     assert restore is not None
     confirmed = ["ab" * 16, restore.head, shop.clock.now, shop.clock.now, int(shop.j.head()), 0, 0, False]
     rows.commit(shop.j, rows=[(RESTORED_KEY, msgspec.msgpack.encode(confirmed))])
 
-    assert Admin(shop.j).status().restore is None
+    assert shop.j.admin.status().restore is None
 
 
 def test_type_that_was_recorded_without_upcast_keys_is_compared(tmp_path: Path) -> None:
@@ -186,11 +185,11 @@ def test_erased_id_stays_refused_if_its_record_marks_only_the_state(
     shop: Shop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shop.j.append("orders", Placed(), op_id="1")
-    shop.j.compact("orders", shop.j.head())
+    shop.j.store.compact("orders", shop.j.head())
     with monkeypatch.context() as patch:
         patch.setattr("journal._retention.erasure.CompactionRecord", lambda *fields, **_: CompactionRecord(*fields))
-        Admin(shop.j).erase_stream("orders", actor="ann", reason="asked")
-    shop.j.reset("orders")
+        shop.j.admin.erase_stream("orders", actor="ann", reason="asked")
+    shop.j.store.reset("orders")
 
     with pytest.raises(IdentityConflictError):
         shop.j.append("orders", Placed(), op_id="1")

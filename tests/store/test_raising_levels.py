@@ -112,7 +112,7 @@ def test_earlier_release_is_kept_out_by_a_writer_but_not_by_a_reader(
     location: str, old: Interpreter, tmp_path: Path
 ) -> None:
     with journal.open(location, readonly=True) as j:
-        j.backup(tmp_path / "backup")
+        j.store.backup(tmp_path / "backup")
     old.run("journal.open(location).close()")
 
     open_and_close(location)
@@ -125,7 +125,7 @@ def test_restored_and_moved_copies_have_the_level(
     location: str, old: Interpreter, new_journal_location: Callable[[], str], tmp_path: Path
 ) -> None:
     restored, moved = new_journal_location(), new_journal_location()
-    old.run(f"with journal.open(location) as j: j.backup({str(tmp_path / 'backup')!r})")
+    old.run(f"with journal.open(location) as j: j.store.backup({str(tmp_path / 'backup')!r})")
 
     journal.restore(tmp_path / "backup", restored)
     open_and_close(restored)

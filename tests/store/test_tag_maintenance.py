@@ -45,7 +45,7 @@ def ids(j: Journal, name: str) -> list[str]:
 
 
 def count_builds(j: Journal) -> int:
-    return sum(entry.kind == "tags" and entry.fields["state"] == "complete" for entry in j.log())
+    return sum(entry.kind == "tags" and entry.fields["state"] == "complete" for entry in j.store.log())
 
 
 def check_copy(location: Path | str) -> None:
@@ -56,7 +56,7 @@ def check_copy(location: Path | str) -> None:
         untagged.append("user-4", Registered("ann"), op_id="4")
     with open_tagged(location) as j:
         assert ids(j, "ann") == ["1", "3", "4"]
-        assert list(j.verify(deep=True)) == []
+        assert list(j.store.verify(deep=True)) == []
 
 
 @pytest.mark.parametrize("to_postgres", [False, pytest.param(True, marks=pytest.mark.postgres)])
@@ -66,7 +66,7 @@ def test_restored_backup_has_the_rows(
 ) -> None:
     with open_tagged(new_journal_location()) as j:
         fill(j)
-        j.backup(tmp_path / "backup")
+        j.store.backup(tmp_path / "backup")
     target = request.getfixturevalue("postgres_url") if to_postgres else tmp_path / "restored"
 
     journal.restore(tmp_path / "backup", target)
@@ -93,7 +93,7 @@ def test_vacuum_keeps_the_rows(new_journal_location: Callable[[], str]) -> None:
     location = new_journal_location()
     with open_tagged(location) as j:
         fill(j)
-        j.vacuum()
+        j.store.vacuum()
 
     check_copy(location)
 
@@ -105,7 +105,7 @@ def test_next_read_after_reindex_builds_the_tag_again(tmp_path: Path) -> None:
 
     with open_tagged(tmp_path) as j:
         assert ids(j, "ann") == ["3"]
-        j.reindex()
+        j.store.reindex()
         j.append("user-4", Registered("ann"), op_id="4")
 
         assert (ids(j, "ann"), count_builds(j)) == (["1", "3", "4"], 2)
@@ -119,14 +119,14 @@ def test_reindex_during_a_read_hides_no_event(tmp_path: Path) -> None:
         events = j.read(by_name("ann"))
         first = next(events)
 
-        j.reindex()
+        j.store.reindex()
 
         assert [event.op_id for event in (first, *events)] == expected
 
 
 def test_reindex_and_a_new_build_around_one_page_hide_no_event(tmp_path: Path) -> None:
     def reindex() -> None:
-        j.reindex()
+        j.store.reindex()
         before_call(j, "get", lambda: ids(j, "bob"))
 
     with open_tagged(tmp_path) as j:
@@ -148,7 +148,7 @@ def test_corrupt_row_is_reported_and_never_reads_as_no_event(tmp_path: Path) -> 
         (tmp_path / "data.mdb").write_bytes(original)
         flip(tmp_path, key + value, offset)
         with open_tagged(tmp_path, readonly=True) as j:
-            assert list(j.verify())
+            assert list(j.store.verify())
             for backwards in (False, True):
                 with pytest.raises(CorruptRecordError):
                     list(j.read(by_name("ann"), backwards=backwards))
@@ -166,14 +166,14 @@ def test_verify_reports_a_row_that_no_version_writes(tmp_path: Path, key: bytes)
     write_rows(tmp_path, {key: with_checksum(key, pack_u64(1))})
 
     with open_tagged(tmp_path, readonly=True) as j:
-        assert [finding.table for finding in j.verify()] == [DATA_TABLES[key[:1]]]
+        assert [finding.table for finding in j.store.verify()] == [DATA_TABLES[key[:1]]]
 
 
 def test_logs_cover_the_changes_of_tags(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     path, log = tmp_path / "journal", tmp_path / "log.jsonl"
     with journal.open(path, events=Registered, logger=json_logger(log)) as untagged:
         untagged.append("user-0", Registered("eve"), op_id="0")
-        untagged.backup(tmp_path / "backup")
+        untagged.store.backup(tmp_path / "backup")
     with open_tagged(path, logger=json_logger(log)) as j:
         fill(j)
     with journal.open(path, events=Registered, logger=json_logger(log)) as untagged:

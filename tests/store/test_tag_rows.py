@@ -68,7 +68,7 @@ def test_rows_point_to_their_events_among_other_records(j: Journal) -> None:
     assert positions(read(j._store, RED)) == [2, 4]
     assert positions(read(j._store, BLUE)) == [2]
     assert [row and row.position for row in j._store.get([RED, BLUE])] == [4, 2]
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
 
 
 def test_rejected_write_leaves_no_row_and_does_not_shift_later_rows(j: Journal) -> None:

@@ -12,7 +12,6 @@ from typing import Any, Self
 
 import journal
 from journal import AsyncJournal
-from journal.admin import Admin
 
 
 class Loop:
@@ -153,6 +152,6 @@ class AsyncFacade:
         return self._loop.thread
 
 
-def admin_of(j: Any) -> Admin:
-    """Return an `Admin` for a journal of either API."""
-    return Admin(j.sync if isinstance(j, LoopJournal) else j)
+def blocking(j: Any) -> journal.Journal:
+    """Return a `Journal` on the same handle as a journal of either API. It works in the event loop's thread too."""
+    return journal.Journal(j._handle)

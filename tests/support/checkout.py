@@ -8,7 +8,6 @@ from pathlib import Path
 
 import journal
 from journal import Committed, Intent, Journal
-from journal.admin import Admin
 
 REFUSED = [f"refused-{number}" for number in range(3)]
 EXPIRED = [f"expired-{number}" for number in range(20)]
@@ -42,7 +41,7 @@ class Checkout:
         """Check that each card reached the provider once, except that of the order whose stock was released."""
         with journal.open(self.location) as j:
             self.recover(j)
-            assert Admin(j).attention() == Admin(j).attention(failed=True) == []
+            assert j.admin.attention() == j.admin.attention(failed=True) == []
         charged = [*REFUSED, *EXPIRED, *DECLINED, "killed"]
         expected = [f"{action} {order}" for action in ("reserve", "charge") for order in charged]
         records = self._records.read_text().splitlines()

@@ -89,7 +89,7 @@ class Club:
         assert history(j, "ann") == history(j, "bob") == ["joined", "due"]
         assert history(j, "cy") == ["joined", "left"]
         assert j.timers() == []
-        assert list(j.verify(deep=True)) == []
+        assert list(j.store.verify(deep=True)) == []
 
 
 def history(j: Journal, member: str) -> list[str]:

@@ -31,7 +31,7 @@ def check_lost(j: Journal, cursor: int, *, backup_head: int, unread: list[str]) 
         lambda: next(j.follow(after=cursor)),
         lambda: j.save_cursor("checked", cursor),
         lambda: j.wait_for_cursor("checked", cursor, timeout=0),
-        lambda: j.compact("s", cursor),
+        lambda: j.store.compact("s", cursor),
     ]
     for call in calls:
         with pytest.raises(InvalidCursorError, match="was lost") as caught:

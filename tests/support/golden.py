@@ -12,7 +12,6 @@ from journal._backends.lmdb import owners
 from journal._format.records import FORMAT_VERSION, OwnerRow
 from journal._format.tables import TAG_NEEDS, TAGS
 from journal._storage import IDENTITIES, STEPS
-from journal.admin import Admin
 from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain
 from tests.support.lmdb_files import read_rows
 from tests.support.stubs import START, RecordingLogger
@@ -34,10 +33,10 @@ def build(directory: Path) -> None:
         )
     with j:
         j.append_all("compacted", [("1", {"a": 1, "b": 2}), ("2", None)])
-        j.compact("compacted", 1)
+        j.store.compact("compacted", 1)
         accept(j, "pruned")
         j.append("orders", {"order": 7}, op_id="order-7", actor="ann")
-        j.prune_effects(settled_before=START + 1)
+        j.store.prune_effects(settled_before=START + 1)
         accept(j, TUPLE_KEY, {"id": "m-1"}, request=REQUEST)
         leave_open(j, "open")
         leave_uncertain(j, "uncertain")
@@ -47,9 +46,9 @@ def build(directory: Path) -> None:
         j.step("step", lambda: ["step", 1.5])
         j.save_cursor("reader", 6, stream="orders")
         j.append("reset-é", "old", op_id="1")
-        j.reset("reset-é")
+        j.store.reset("reset-é")
         j.append("reset-é", "new", op_id="1")
-        j.vacuum()
+        j.store.vacuum()
 
 
 def erasure_rows(directory: Path) -> dict[str, str]:
@@ -61,7 +60,7 @@ def erasure_rows(directory: Path) -> dict[str, str]:
         (event,) = j.read("ann")
         accept(j, event.effect_key("mail"), "sent to Ann")
         j.step(event.effect_key("greeting"), lambda: "Dear Ann")
-        Admin(j).erase_stream("ann", actor="bob", reason="asked")
+        j.admin.erase_stream("ann", actor="bob", reason="asked")
     return {key: value for key, value in hex_rows(directory).items() if key >= STEPS.hex()}
 
 
@@ -87,7 +86,7 @@ def tag_rows(directory: Path) -> dict[str, str]:
         j.append("users", Registered("ann"), op_id="1")
         list(j.read(by_name("ann")))
         j.append("users", Registered("bob"), op_id="2")
-        j.reset("users")
+        j.store.reset("users")
     rows = hex_rows(directory)
     return {key: value for key, value in rows.items() if key >= TAGS.hex() or key.startswith(TAG_NEEDS.hex())}
 
@@ -95,7 +94,7 @@ def tag_rows(directory: Path) -> dict[str, str]:
 def gap_rows(directory: Path) -> dict[str, str]:
     """Open the backup of a new journal, and return its indexes and its log."""
     with patch("os.urandom", lambda size: bytes(range(size))), journal.open(directory / "original", grace=0) as j:
-        j.backup(directory / "copy")
+        j.store.backup(directory / "copy")
     with patch("time.time_ns", lambda: START):
         journal.open(directory / "copy", clock=lambda: START, logger=RecordingLogger()).close()
     return {key: value for key, value in hex_rows(directory / "copy").items() if key >= STEPS.hex()}

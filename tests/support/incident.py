@@ -52,7 +52,7 @@ class Invoices:
 
     @property
     def admin(self) -> Admin:
-        return Admin(self.j)
+        return self.j.admin
 
     def close(self) -> None:
         """Close the journal, for example so that a command can open it in this process."""
@@ -141,7 +141,7 @@ class Outage:
         """Run the consumer, and check that no operator is needed and that each mail was delivered once."""
         with journal.open(self.location) as j:
             self._recover(j)
-            assert not Admin(j).status().needs_operator
+            assert not j.admin.status().needs_operator
         assert sorted(self.mails) == list(self.INVOICES)
 
     def _recover(self, j: Journal) -> None:
@@ -194,4 +194,4 @@ def invoices(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Invoice
     location = tmp_path / "invoices" if request.param == "lmdb" else request.getfixturevalue("empty_postgres_journal")
     with contextlib.closing(Invoices(location)) as service:
         yield service
-        assert list(service.j.verify()) == []
+        assert list(service.j.store.verify()) == []

@@ -47,7 +47,7 @@ def leave_uncertain(j: Journal, key: Key, **options: Any) -> None:
 
 def phases(j: Journal, key: Key) -> list[str]:
     """Return the phases in the history of `key`, in order."""
-    return [event.phase for event in j.history(key)]
+    return [event.phase for event in j.store.history(key)]
 
 
 def nested(depth: int) -> Any:

@@ -6,7 +6,6 @@ from functools import partial
 from typing import Any
 
 from journal import Committed, Intent, Journal, NotPerformed, current_attempt
-from journal.admin import Admin
 
 
 class AccountClosedError(Exception):
@@ -40,7 +39,7 @@ class Payouts:
         events = list(map(self.refuse, sellers))
         self.closed.clear()
         for event in events:
-            Admin(self.j).resolve(event.effect_key("pay"), NotPerformed("no"), resend=True, actor="eve", reason="open")
+            self.j.admin.resolve(event.effect_key("pay"), NotPerformed("no"), resend=True, actor="eve", reason="open")
         self.unreachable.update(sellers)
         self.recover()
         self.unreachable.clear()

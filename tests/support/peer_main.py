@@ -189,7 +189,7 @@ def tally(path: str, *, provider: str, fields: list[str], snapshot_every: int) -
         while command := read_command():
             try:
                 if command == "compact":
-                    j.compact("s", j.head())
+                    j.store.compact("s", j.head())
                 else:
                     j.append("s", {"n": int(command)}, op_id=command)
                 report("loaded", state=msgspec.structs.asdict(j.load("s").state))
@@ -236,7 +236,7 @@ def fork_use(path: str, *, provider: str) -> None:
     """Call each method of an inherited handle in a forked child and report the exit status."""
     j = journal.open(path)
     j.append("s", 1, op_id="before")
-    operations, effects, findings = j.read(), j.effects(), j.verify()
+    operations, effects, findings = j.read(), j.effects(), j.store.verify()
     calls: dict[str, Callable[[], Any]] = {
         "append": lambda: j.append("s", 2, op_id="child"),
         "append_all": lambda: j.append_all("s", [("child", 2)]),
@@ -249,20 +249,20 @@ def fork_use(path: str, *, provider: str) -> None:
         "record": lambda: j.get_effect("k"),
         "unfinished": j.unfinished,
         "effects": lambda: list(j.effects()),
-        "history": lambda: j.history("k"),
+        "history": lambda: j.store.history("k"),
         "clear_effect": lambda: j.clear_effect("k", reason="r"),
-        "prune_effects": lambda: j.prune_effects(settled_before=1),
+        "prune_effects": lambda: j.store.prune_effects(settled_before=1),
         "recover": lambda: j.recover(0, intents=lambda _: []),
         "save_cursor": lambda: j.save_cursor("c", 1),
         "cursor": lambda: j.cursor("c"),
-        "backup": lambda: j.backup(f"{path}.copy"),
-        "vacuum": j.vacuum,
-        "reindex": j.reindex,
-        "restored": j.restored,
+        "backup": lambda: j.store.backup(f"{path}.copy"),
+        "vacuum": j.store.vacuum,
+        "reindex": j.store.reindex,
+        "restored": j.admin.restored,
         "confirm_restored": lambda: j.confirm_restored(without_logs=True),
         "read, from before": lambda: list(operations),
         "effects, from before": lambda: list(effects),
-        "verify": lambda: list(j.verify()),
+        "verify": lambda: list(j.store.verify()),
         "verify, from before": lambda: list(findings),
     }
     for name, method in calls.items():
@@ -360,7 +360,7 @@ def fork_and_replace(path: str, *, provider: str) -> None:
 
     def replace(index: int) -> None:
         try:
-            (j.vacuum if index % 2 else j.reindex)()
+            (j.store.vacuum if index % 2 else j.store.reindex)()
         except journal.errors.JournalBusyError as error:  # the child has it open
             rejected.append(error)
 
@@ -381,7 +381,9 @@ def fork_and_replace(path: str, *, provider: str) -> None:
         statuses.append(_exit_status(child))
         thread.join()
     operations = [c.data for c in j.read("child")]
-    report("parent", statuses=statuses, operations=operations, findings=len(list(j.verify())), rejected=len(rejected))
+    report(
+        "parent", statuses=statuses, operations=operations, findings=len(list(j.store.verify())), rejected=len(rejected)
+    )
     j.close()
 
 
@@ -440,7 +442,7 @@ def prune(path: str, *, provider: str, name: str, count: int) -> None:
             else:
                 skipped += len(ran) == before
             if number % 10 == 0:
-                pruned += j.prune_effects(settled_before=2**63 - 1)
+                pruned += j.store.prune_effects(settled_before=2**63 - 1)
         report("ended", ran=len(ran), skipped=skipped, pruned=pruned)
         read_command()
 
@@ -475,7 +477,7 @@ def wait_for_ever(path: str, *, provider: str) -> None:
 
 def compact(path: str, *, provider: str, stream: str, through: int) -> None:
     with journal.open(path) as j:
-        report("compacted", floor=j.compact(stream, through))
+        report("compacted", floor=j.store.compact(stream, through))
 
 
 def consume(path: str, *, provider: str) -> None:

@@ -5,9 +5,10 @@ from contextlib import AbstractContextManager
 from typing import Any
 
 from journal import Retry
+from journal.admin import Admin
 from journal.contrib.sql import ReadModel
 from journal.values.admin import CursorStatus
-from tests.support.async_adapter import LoopJournal, admin_of
+from tests.support.async_adapter import LoopJournal
 from tests.support.threads import wait_until
 
 QUICK = Retry(initial=0.01, maximum=0.05, stuck_after=10**6)
@@ -33,7 +34,8 @@ def catch_up(model: ReadModel, j: Any) -> None:
 
 
 def status(j: Any) -> CursorStatus:
-    return next(cursor for cursor in admin_of(j).status().cursors if cursor.name == "sales")
+    admin: Admin = j.admin
+    return next(cursor for cursor in admin.status().cursors if cursor.name == "sales")
 
 
 def wait_for_error(j: Any, pattern: str) -> CursorStatus:

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import journal
-from journal.admin import Admin, CursorStatus
+from journal.admin import CursorStatus
 from tests.support.threads import wait_until
 
 _WEEK_NANOSECONDS = 7 * 86_400 * 10**9
@@ -102,7 +102,7 @@ class Receipts:
 
 
 def status_of(j: journal.Journal) -> CursorStatus:
-    (cursor,) = Admin(j).status().cursors
+    (cursor,) = j.admin.status().cursors
     return cursor
 
 

@@ -32,7 +32,7 @@ class RefusedShop:
 
     @property
     def admin(self) -> Admin:
-        return Admin(self.j)
+        return self.j.admin
 
     def command(self, *arguments: object) -> Result:
         """Run a command, which needs to open the journal itself."""

@@ -16,7 +16,7 @@ class RestoredPayouts:
         with journal.open(folder / "live", logger=json_logger(self.log)) as j:
             for number in range(12):
                 j.append("payouts", {}, op_id=f"payout-{number}")
-            j.backup(folder / "backup")
+            j.store.backup(folder / "backup")
             self.recover(j)
         journal.restore(folder / "backup", copy)
 

@@ -63,14 +63,14 @@ class Shop:
 
     def lose(self, work: Callable[[], object] = lambda: None) -> None:
         self.j.append("orders", Placed(), op_id="saved")
-        self.j.backup(self._backup)
+        self.j.store.backup(self._backup)
         work()
         self.restore()
 
     def back_up(self) -> None:
         """Make a new backup, which the next restore uses."""
         self._backup = self._backup.with_name(f"{self._backup.name}-newer")
-        self.j.backup(self._backup)
+        self.j.store.backup(self._backup)
 
     def rotate_log(self, name: str) -> Path:
         """Move the lines that were logged so far to another file, and return its path."""

@@ -9,7 +9,8 @@ from operator import attrgetter
 from typing import Any
 
 from journal import Committed, Intent, Journal, NotPerformed, Retry, Settled
-from journal.admin import Admin, CursorStatus
+from journal.admin import CursorStatus
+from tests.support.async_adapter import blocking
 from tests.support.threads import wait_until
 
 BY: dict[str, Any] = {"actor": "eve", "reason": "test"}
@@ -36,7 +37,7 @@ class Tenants:
 
     def __init__(self, j: Journal) -> None:
         self.j = j
-        self.admin = Admin(Journal(j._handle))  # `j` may be an adapter of the async API.
+        self.admin = j.admin
         self.errors: dict[str, BaseException] = {}
         self.at_most_once: set[str] = set()
         self.deleted: set[str] = set()
@@ -71,7 +72,7 @@ class Tenants:
     @contextlib.contextmanager
     def running(self, **options: Any) -> Iterator[None]:
         defaults: dict[str, Any] = {"intents": self.intents, "concurrency": 8, "retry": PATIENT, "start": "beginning"}
-        with self.admin.journal.consumer("hooks", **defaults | options):
+        with blocking(self.j).consumer("hooks", **defaults | options):
             wait_until(self.admin.consumers)
             yield
 

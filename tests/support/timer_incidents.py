@@ -34,5 +34,5 @@ def failing_timers(location: str, streams: list[str]) -> Iterator[Journal]:
     with journal.open(location, validate=validate) as j:
         for stream in streams:
             set_expiry(j, stream, seconds=-1)
-        j.fire_timers()
+        j.admin.fire_timers()
         yield j

@@ -45,7 +45,7 @@ class Agency:
 
     @property
     def admin(self) -> Admin:
-        return Admin(Journal(self.j._handle))  # `j` may be an adapter of the async API.
+        return self.j.admin
 
     def trip(self, event: Committed) -> list[Intent]:
         return [self.step(event, "flight"), self.step(event, "hotel"), self.charge(event), self.step(event, "tickets")]

@@ -91,7 +91,7 @@ def write(j: Journal, method: str, stream: str, data: Any) -> None:
         case "execute":
             j.execute(store, stream, data, key=stream)
         case "import_events":
-            j.import_events([{"stream": stream, "op_id": "1", "at": "2020-01-01T00:00:00Z", "data": data}])
+            j.store.import_events([{"stream": stream, "op_id": "1", "at": "2020-01-01T00:00:00Z", "data": data}])
 
 
 WRITE_METHODS = ("append", "append_all", "append_across", "execute", "import_events")

@@ -20,7 +20,6 @@ import journal
 from benchmarks.scale.timers import orders
 from benchmarks.support import measure
 from benchmarks.support.backends import vacuum
-from journal.admin import Admin
 
 Call = Callable[[], object]
 
@@ -78,7 +77,7 @@ def _calls(j: journal.Journal, count: int) -> dict[str, Call]:
         j.execute(command, next(shuffled), key=uuid.uuid4())
 
     return {
-        "An idle poll": j.fire_timers,
+        "An idle poll": j.admin.fire_timers,
         "A command on a stream without timers": partial(execute, orders.comment),
         "A command on a stream with a timer": partial(execute, orders.amend),
         "A command that replaces a timer": partial(execute, orders.extend),
@@ -161,7 +160,7 @@ def _serve(filled: Filled, seconds: float) -> list[float]:
         latencies_ms.put((datetime.now(UTC) - due) / timedelta(milliseconds=1))
 
     with orders.open_journal(filled.location) as j:
-        Admin(j).status()  # Its memory counts too.
+        j.admin.status()  # Its memory counts too.
         orders.place(j, expiring)
         with orders.consumer(j, notify):
             first_due = datetime.now(UTC) + timedelta(seconds=seconds / 10)  # Leave time to set the timers.

@@ -8,11 +8,10 @@ from database import JOURNAL_LOCATION
 from domain import seats
 
 import journal
-from journal.admin import Admin
 
 if __name__ == "__main__":
     logging.basicConfig(level="INFO")
     stream, op_id = sys.argv[1:]
     actor = getpass.getuser()
     with journal.open(JOURNAL_LOCATION, create=False, state=seats) as j:
-        Admin(j).fire_timer(stream, op_id, actor=actor, reason="restore")
+        j.admin.fire_timer(stream, op_id, actor=actor, reason="restore")

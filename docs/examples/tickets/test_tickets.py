@@ -205,7 +205,7 @@ async def test_overdue_charge_buys_the_seat_if_it_is_still_free(
     provider.fail_next(TimeoutError, is_done=True)
     async with outage(client, ANN):
         clock.advance(PAYMENT_TIME)
-        await api.state.journal.fire_timers()
+        await asyncio.to_thread(api.state.journal.admin.fire_timers)
         assert (await client.get(ANN)).json()["status"] == "overdue"
 
     assert await final_status(client, ANN) == "paid"

@@ -25,7 +25,7 @@ class Checks(msgspec.Struct, frozen=True):
 
 def check_journal(j: Journal, logs: Iterable[Path], kills: int) -> Checks:
     """Verify the journal, and compare it with the logs of services that were killed `kills` times in total."""
-    corruption = [finding.problem for finding in j.verify()]
+    corruption = [finding.problem for finding in j.store.verify()]
     found: list[Discrepancy] = []
     with contextlib.closing(sqlite3.connect("")) as database:
         audit = LogAudit(j, database, found.append)

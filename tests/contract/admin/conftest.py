@@ -16,5 +16,5 @@ def facade() -> Facade:
 @pytest.fixture
 def admin(j: Journal) -> Iterator[Admin]:
     """Provide an `Admin`, and verify its journal afterwards."""
-    yield Admin(j)
-    assert list(j.verify()) == []
+    yield j.admin
+    assert list(j.store.verify()) == []

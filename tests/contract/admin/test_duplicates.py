@@ -32,7 +32,7 @@ def key(j: Journal, admin: Admin) -> Key:
     return key
 
 
-def test_known_duplicate_needs_an_operator_until_it_is_acknowledged(admin: Admin, key: Key) -> None:
+def test_known_duplicate_needs_an_operator_until_it_is_acknowledged(j: Journal, admin: Admin, key: Key) -> None:
     (duplicate,) = admin.duplicates()
     assert (duplicate.attempt, duplicate.result, duplicate.effect.record.proof) == (1, "ch-late", "ch-1")
     assert (admin.status().duplicates, admin.status().needs_operator) == (1, True)
@@ -41,15 +41,15 @@ def test_known_duplicate_needs_an_operator_until_it_is_acknowledged(admin: Admin
     assert admin.acknowledge(key, expected_position=duplicate.position, **BY)
 
     assert (admin.duplicates(), admin.status().needs_operator, admin.acknowledge(key, **BY)) == ([], False, False)
-    assert admin.journal.history(key)[-1].error == "duplicate acknowledged: ticket 7 (by ann)"
+    assert j.store.history(key)[-1].error == "duplicate acknowledged: ticket 7 (by ann)"
 
 
 def test_duplicate_is_pruned_only_after_it_is_acknowledged(j: Journal, admin: Admin, key: Key, clock: Clock) -> None:
-    assert j.prune_effects(settled_before=clock.now + 1) == 0
+    assert j.store.prune_effects(settled_before=clock.now + 1) == 0
     assert admin.status().needs_operator
 
     admin.acknowledge(key, **BY)
-    assert j.prune_effects(settled_before=clock.now + 1) == 1
+    assert j.store.prune_effects(settled_before=clock.now + 1) == 1
 
 
 def test_duplicate_is_cleared_only_after_it_is_acknowledged(j: Journal, admin: Admin, key: Key) -> None:
@@ -64,11 +64,11 @@ def test_duplicate_is_cleared_only_after_it_is_acknowledged(j: Journal, admin: A
 
 def test_event_of_a_duplicate_is_compacted_only_after_it_is_acknowledged(j: Journal, admin: Admin, key: Key) -> None:
     with pytest.raises(InvalidCompactionError, match="acknowledge"):
-        j.compact("orders", j.head())
+        j.store.compact("orders", j.head())
     assert admin.duplicates()[0].effect.data == {"to": "ann"}
 
     admin.acknowledge(key, **BY)
-    assert j.compact("orders", j.head())
+    assert j.store.compact("orders", j.head())
 
 
 def test_duplicate_and_uncertain_effect_stay_listed_after_erasure_and_reset(
@@ -78,8 +78,8 @@ def test_duplicate_and_uncertain_effect_stay_listed_after_erasure_and_reset(
     leave_uncertain(j, uncertain)
 
     admin.erase_stream("orders", **BY)
-    j.reset("orders")
-    j.prune_effects(settled_before=clock.now + 1)
+    j.store.reset("orders")
+    j.store.prune_effects(settled_before=clock.now + 1)
 
     assert [duplicate.effect.record.key for duplicate in admin.duplicates()] == [key]
     assert [effect.record.key for effect in admin.attention()] == [uncertain]
@@ -87,11 +87,11 @@ def test_duplicate_and_uncertain_effect_stay_listed_after_erasure_and_reset(
 
 def test_erasure_removes_the_result_of_an_acknowledged_duplicate(j: Journal, admin: Admin, key: Key) -> None:
     admin.acknowledge(key, **BY)
-    assert "ch-late" in repr(list(j.log()))
+    assert "ch-late" in repr(list(j.store.log()))
 
     admin.erase_stream("orders", **BY)
 
-    assert "ch-late" not in repr(list(j.log()))
+    assert "ch-late" not in repr(list(j.store.log()))
 
 
 @pytest.mark.parametrize("attempts", [1, 2])
@@ -106,12 +106,12 @@ def test_success_that_arrives_after_pruning_is_a_duplicate_if_the_effect_ran_aga
             j.effect("charge", run=refuse)
     j.effect("charge", run=lambda: "ch-2")
     intent = next(row.record for row in j._store.read_log(0, 9) if isinstance(row.record, StoredEffectEvent))
-    assert j.prune_effects(settled_before=clock.now + 1) == 1
+    assert j.store.prune_effects(settled_before=clock.now + 1) == 1
 
     late_records.postpone(j._handle.ctx, intent, replace(intent, phase=ACCEPTED, via=VIA_RUN, proof=b'"ch-1"'))
     j._run(late_records.commit_unsent(j._handle.ctx, intent.key))
 
     assert [duplicate.result for duplicate in admin.duplicates()] == ["ch-1"][: attempts - 1]
-    assert j.prune_effects(settled_before=clock.now + 1) == 0
+    assert j.store.prune_effects(settled_before=clock.now + 1) == 0
     with pytest.raises(EffectPrunedError):
         j.effect("charge", run=refuse)

@@ -33,7 +33,7 @@ def pass_uncertain_mail(j: Journal, send: Stub) -> None:
 
 def test_attention_lists_effects_until_they_are_resolved() -> None:
     with journal.open(":memory:") as j:
-        admin, key = Admin(j), j.append("orders", {"to": "bob"}, op_id="7").effect_key("mail")
+        admin, key = j.admin, j.append("orders", {"to": "bob"}, op_id="7").effect_key("mail")
         leave_uncertain(j, key)
         leave_open(j, "open")
         leave_failed(j, "failed")
@@ -43,7 +43,7 @@ def test_attention_lists_effects_until_they_are_resolved() -> None:
         for effect in admin.attention():
             admin.resolve(effect.record.key, Uncertain(), **BY)
         assert not admin.status().needs_operator
-        assert j.history(key)[-1].reason == "ticket 7 (by ann)"
+        assert j.store.history(key)[-1].reason == "ticket 7 (by ann)"
 
 
 def test_timeline_has_exactly_the_records_of_the_event(j: Journal, admin: Admin) -> None:
@@ -51,7 +51,7 @@ def test_timeline_has_exactly_the_records_of_the_event(j: Journal, admin: Admin)
     (event,) = j.read()
     j.step(event.effect_key("quote"), lambda: 7)
     accept(j, event.effect_key("charge"))
-    records = list(j.log())
+    records = list(j.store.log())
 
     accept(j, j.append("orders", {}, op_id="8").effect_key("charge"))
 
@@ -61,7 +61,7 @@ def test_timeline_has_exactly_the_records_of_the_event(j: Journal, admin: Admin)
 def test_invalid_request_changes_nothing(j: Journal, admin: Admin) -> None:
     pass_uncertain_mail(j, Stub(TimeoutError()))
     leave_uncertain(j, "direct")
-    before = list(j.log())
+    before = list(j.store.log())
     requests: list[Any] = [
         (EffectConflictError, lambda: admin.resolve("mail", LOST, expected_position=2, **BY)),
         (EffectConflictError, lambda: admin.resolve("direct", LOST, resend=True, **BY)),
@@ -78,7 +78,7 @@ def test_invalid_request_changes_nothing(j: Journal, admin: Admin) -> None:
         with pytest.raises(error):
             request()
 
-    assert list(j.log()) == before
+    assert list(j.store.log()) == before
 
 
 @pytest.mark.parametrize("answer", ["sent", TimeoutError(), NotPerformed(), Crash()], ids=repr)
@@ -130,14 +130,14 @@ def test_correction_cannot_change_the_outcome(j: Journal, admin: Admin, outcome:
     admin.resolve("mail", Accepted(12345), **BY)
 
     with pytest.raises(EffectConflictError, match="is accepted"):
-        admin.resolve("mail", outcome, expected_position=j.history("mail")[-1].position, **BY)
+        admin.resolve("mail", outcome, expected_position=j.store.history("mail")[-1].position, **BY)
 
 
 def test_check_resolve_raises_like_resolve_and_changes_nothing(open_journal: Callable[..., Journal]) -> None:
     with open_journal() as j:
         pass_uncertain_mail(j, Stub(TimeoutError()))
         accept(j, "charge")
-    admin = Admin(open_journal(readonly=True))
+    admin = open_journal(readonly=True).admin
 
     admin.check_resolve("mail", LOST, resend=True)
     with pytest.raises(EffectConflictError, match="is accepted"):
@@ -164,21 +164,21 @@ def test_status_names_the_process_of_the_oldest_running_effect(j: Journal, admin
 
 def test_journal_that_is_out_of_space_needs_an_operator(tmp_path: Path) -> None:
     with journal.open(tmp_path, max_size=2**20) as j:
-        assert not Admin(j).status().is_full
+        assert not j.admin.status().is_full
 
         with pytest.raises(JournalFullError):
             j.append("filler", "x" * 900_000, op_id="1")
 
-        status = Admin(j).status()
+        status = j.admin.status()
         assert status.is_full
         assert status.needs_operator
 
 
 def test_confirmation_applies_only_to_the_restore_that_the_operator_saw(j: Journal, tmp_path: Path) -> None:
-    j.backup(tmp_path / "backup")
+    j.store.backup(tmp_path / "backup")
 
     with journal.open(tmp_path / "backup") as restored:
-        admin = Admin(restored)
+        admin = restored.admin
         restore = admin.status().restore
         assert restore is not None
         assert not admin.confirm_restored(expected_id="another", without_logs=True, **BY)

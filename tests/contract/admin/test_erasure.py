@@ -56,11 +56,11 @@ def test_erased_content_leaves_the_store_and_nothing_runs_again(
 
     for _ in range(2):
         admin.erase_stream("bob", **BY)
-    j.vacuum()
+    j.store.vacuum()
 
     assert not is_stored(path)
     if isinstance(path, Path):
-        j.reindex()
+        j.store.reindex()
     assert j.append("bob", MARKER, op_id="1").repeated
     assert list(j.read("bob")) == []
     with pytest.raises(EffectPrunedError):
@@ -68,7 +68,7 @@ def test_erased_content_leaves_the_store_and_nothing_runs_again(
     with pytest.raises(EffectPrunedError):
         j.step(event.effect_key("quote"), send)
     assert send.count == 3
-    assert j.prune_effects(settled_before=clock.now + 1) == 2
+    assert j.store.prune_effects(settled_before=clock.now + 1) == 2
 
 
 def test_uncertain_effect_stays_uncertain_after_erasure(j: Journal, admin: Admin) -> None:
@@ -77,7 +77,7 @@ def test_uncertain_effect_stays_uncertain_after_erasure(j: Journal, admin: Admin
 
     admin.erase_stream("bob", **BY)
 
-    assert MARKER not in repr(list(j.log()))
+    assert MARKER not in repr(list(j.store.log()))
     with pytest.raises(EffectConflictError):
         admin.resolve(key, NotPerformed("lost"), resend=True, **BY)
     assert j.effect(key, run=send) == Uncertain()
@@ -104,12 +104,12 @@ def test_erasure_waits_for_a_queued_resend(j: Journal, admin: Admin, is_dismisse
 def test_content_that_is_still_needed_is_not_erased(j: Journal, admin: Admin) -> None:
     pass_uncertain_mail(j, Stub(TimeoutError()))
     j.save_cursor("reader", 0, stream="bob")
-    before = list(j.log())
+    before = list(j.store.log())
 
     with pytest.raises(InvalidCompactionError, match="reader"):
         admin.erase_stream("bob", **BY)
 
-    assert list(j.log()) == before
+    assert list(j.store.log()) == before
 
 
 def test_effect_that_runs_again_during_its_erasure_is_kept(j: Journal, admin: Admin, races: Races) -> None:
@@ -132,7 +132,7 @@ def test_direct_call_is_erased_by_key_once_it_is_resolved(j: Journal, admin: Adm
 
     admin.erase_effect("mail", **BY)
 
-    assert MARKER not in repr(list(j.log()))
+    assert MARKER not in repr(list(j.store.log()))
 
 
 def test_refused_outbox_entry_needs_an_operator_and_is_erased_with_its_stream(j: Journal, admin: Admin) -> None:
@@ -149,32 +149,32 @@ def test_refused_outbox_entry_needs_an_operator_and_is_erased_with_its_stream(j:
 def test_stream_erasure_covers_snapshots_old_epochs_and_effects(path: Path) -> None:
     with journal.open(path, state=LAST) as j:
         j.append("bob", MARKER, op_id="old")
-        j.reset("bob")
+        j.store.reset("bob")
         event = j.append("bob", MARKER, op_id="1")
         j.recover(intents=lambda _: [journal.Intent("welcome", lambda: MARKER)])
         j.step(event.effect_key("quote"), lambda: MARKER)
         leave_failed(j, event.effect_key("mail"), MARKER)
         j.append("eve", "kept", op_id="2")
         accept(j, ("bob", "unrelated"))
-        assert len(Admin(j).timeline("1")) == 6
+        assert len(j.admin.timeline("1")) == 6
         with pytest.raises(EffectConflictError):
-            Admin(j).erase_stream("bob", **BY)
+            j.admin.erase_stream("bob", **BY)
         accept(j, event.effect_key("mail"), MARKER)
 
-        Admin(j).erase_stream("bob", **BY)
+        j.admin.erase_stream("bob", **BY)
 
         assert [each.data for each in j.read()] == ["kept"]
-        assert j.history(("bob", "unrelated"))[-1].proof == "proof"
+        assert j.store.history(("bob", "unrelated"))[-1].proof == "proof"
         assert isinstance(j.append("bob", MARKER, op_id="1"), AlreadyCommitted)
-        assert list(j.verify()) == []
-        j.compact("bob", j.head())
+        assert list(j.store.verify()) == []
+        j.store.compact("bob", j.head())
         with pytest.raises(journal.StateErasedError, match="'bob'"):
             j.load("bob")
         with pytest.raises(journal.StateErasedError):  # The cached state must not be saved again.
             j.append("bob", "new", op_id="3")
-        j.vacuum()
+        j.store.vacuum()
         assert not is_stored(path)
-        j.reset("bob")
+        j.store.reset("bob")
         assert j.load("bob").state == ""
 
 
@@ -184,10 +184,10 @@ def test_proof_that_was_reported_late_is_erased(postgres_url: str) -> None:
     with journal.open(postgres_url) as j:
 
         def send() -> str:
-            Admin(j).resolve("mail", Uncertain(), **BY)
+            j.admin.resolve("mail", Uncertain(), **BY)
             return MARKER
 
         j.effect("mail", run=send)
-        assert (j.history("mail")[-1].phase, is_stored(postgres_url)) == ("late", True)
-        Admin(j).erase_effect("mail", **BY)
-        assert (list(j.verify()), is_stored(postgres_url)) == ([], False)
+        assert (j.store.history("mail")[-1].phase, is_stored(postgres_url)) == ("late", True)
+        j.admin.erase_effect("mail", **BY)
+        assert (list(j.store.verify()), is_stored(postgres_url)) == ([], False)

@@ -23,7 +23,7 @@ def slow_charge(j: Journal, clock: Clock) -> Iterator[None]:
     try:
         clock.advance(600 * 10**9)
         for outcome in (Uncertain(), NotPerformed("no trace")):
-            j.resolve("charge", outcome, expected_position=j.history("charge")[-1].position, reason="it hangs")
+            j.resolve("charge", outcome, expected_position=j.store.history("charge")[-1].position, reason="it hangs")
         yield
     finally:
         bank.open()

@@ -3,7 +3,6 @@
 import pytest
 
 from journal import Committed, Intent, Journal
-from journal.admin import Admin
 from tests.support.operators import BY
 from tests.support.small_pages import NAMES, PAGE_SIZE
 from tests.support.stubs import Stub
@@ -22,17 +21,17 @@ def test_every_refusal_is_listed(j: Journal, monkeypatch: pytest.MonkeyPatch) ->
     j.recover("mailer", intents=intents, start="beginning")
     monkeypatch.setattr("journal._storage.PAGE_BYTES_MAX", 1)
 
-    assert sorted(str(each.record.key) for each in Admin(j).attention(failed=True)) == NAMES
+    assert sorted(str(each.record.key) for each in j.admin.attention(failed=True)) == NAMES
 
 
 def test_timeline_searches_every_stream(j: Journal) -> None:
     positions = [j.append(name, 1, op_id="order").position for name in NAMES]
 
-    assert [entry.position for entry in Admin(j).timeline("order")] == positions
+    assert [entry.position for entry in j.admin.timeline("order")] == positions
 
 
 def test_every_event_of_a_stream_is_erased(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("journal._log.reading.envelopes.__defaults__", (PAGE_SIZE,))
     j.append_all("ann", ORDERS)
 
-    assert Admin(j).erase_stream("ann", **BY) == len(NAMES)
+    assert j.admin.erase_stream("ann", **BY) == len(NAMES)

@@ -72,7 +72,7 @@ def test_reconcile_result_is_recorded(path: Path, style: str, answer: Any) -> No
         async with journal.open_async(path, grace=0) as a:
             await leave_open(a)
             outcome = await a.effect("k", run=styled(style, lambda: "retried"), reconcile=styled(style, reconcile))
-            phases = [event.phase for event in await a.history("k")][2:]
+            phases = [event.phase for event in await asyncio.to_thread(a.store.history, "k")][2:]
 
             if answer is None:
                 assert (outcome, phases) == (Uncertain(), ["uncertain"])
@@ -131,7 +131,7 @@ def test_async_reconcile_is_signalled_on_timeout(path: Path) -> None:
             while not late:  # noqa: ASYNC110 - there is no event to await
                 await asyncio.sleep(0)
             assert late == [True]
-            assert [event.phase for event in await a.history("k")] == ["intent", "released"]
+            assert [event.phase for event in await asyncio.to_thread(a.store.history, "k")] == ["intent", "released"]
             again = await a.effect("k", run=unused(), reconcile=in_time)
             assert again == Accepted("in time", "reconcile")
 
@@ -204,7 +204,7 @@ def test_reconcile_that_raises_records_nothing(path: Path, style: str) -> None:
                 await a.effect("k", run=unused(), reconcile=styled(style, reconcile))
             assert caught.value.reason == "reconcile-failed"
             assert caught.value.__cause__ is error
-            assert [event.phase for event in await a.history("k")] == ["intent", "released"]
+            assert [event.phase for event in await asyncio.to_thread(a.store.history, "k")] == ["intent", "released"]
 
     run_async(main())
 

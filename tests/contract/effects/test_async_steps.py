@@ -104,7 +104,7 @@ class Scenario:
                     error.add_note(f"after step {step - 1}, with outcome {self.outcome!r}")
                     raise
             if cancelling is None:
-                assert [finding async for finding in a.verify()] == []
+                assert await asyncio.to_thread(lambda: list(a.store.verify())) == []
                 return
             if before is not None:
                 await before(a, f"n{step}")
@@ -230,7 +230,7 @@ def test_cancelled_resolve_and_clear_are_atomic(scenario: Scenario) -> None:
 
     async def check(a: AsyncJournal, name: str) -> None:
         all_phases = ["intent", "released", "uncertain", "cleared"]
-        phases = [event.phase for event in await a.history(name)]
+        phases = [event.phase for event in await asyncio.to_thread(a.store.history, name)]
         assert phases == all_phases[: len(phases)]
         assert phases == all_phases or (len(phases) >= 2 and scenario.outcome == "cancelled")
 
@@ -272,17 +272,17 @@ def test_cancelled_compact_and_reset_are_atomic(scenario: Scenario) -> None:
         await a.append_all(name, [(str(number), number) for number in range(1, 4)])
 
     async def compact_and_reset(a: AsyncJournal, name: str) -> None:
-        await a.compact(name, await a.head() - 1)
-        await a.reset(name)
+        await asyncio.to_thread(a.store.compact, name, await a.head() - 1)
+        await asyncio.to_thread(a.store.reset, name)
 
     async def check(a: AsyncJournal, name: str) -> None:
-        floor, epoch = await a.floor(name), await a.epoch(name)
+        floor, epoch = await asyncio.to_thread(a.store.floor, name), await asyncio.to_thread(a.store.epoch, name)
         left = [c.data async for c in a.read(name, after=floor)]
         assert left == ([] if epoch == 2 else [3] if floor else [1, 2, 3])
         assert epoch == 2 or scenario.outcome == "cancelled"
-        assert [finding async for finding in a.verify()] == []
+        assert await asyncio.to_thread(lambda: list(a.store.verify())) == []
         head = await a.head()
-        assert await a.compact(name, head) == head
-        assert [finding async for finding in a.verify()] == []
+        assert await asyncio.to_thread(a.store.compact, name, head) == head
+        assert await asyncio.to_thread(lambda: list(a.store.verify())) == []
 
     scenario.each_step(compact_and_reset, check, before=append)

@@ -140,7 +140,7 @@ def test_operator_can_end_the_wait(open_default: Open) -> None:
 def test_any_answer_that_would_run_the_effect_waits_after_a_restore(
     open_default: Open, clock: Clock, tmp_path: Path, answer: object
 ) -> None:
-    open_default().backup(tmp_path / "backup")
+    open_default().store.backup(tmp_path / "backup")
     journal.restore(tmp_path / "backup", tmp_path / "copy", clock=clock)
     j = open_default(tmp_path / "copy")
     j.confirm_restored(without_logs=True)
@@ -156,7 +156,7 @@ def test_none_counts_at_once_for_an_attempt_that_a_restore_has_lost(
     log = tmp_path / "old.log"
     with open_default(logger=json_logger(log)) as original:
         original.append("orders", {}, op_id="1")
-        original.backup(tmp_path / "backup")
+        original.store.backup(tmp_path / "backup")
         original.recover(intents=lambda _: [Intent("undeclared", run=str)])
         leave_open(original, "k")
     assert "intent_undeclared" in log.read_text()  # The confirmation must read past this line.

@@ -38,7 +38,7 @@ def test_new_effect_runs_once_and_is_accepted(j: Journal) -> None:
 def test_intent_is_recorded_before_run(j: Journal) -> None:
     seen: list[Any] = []
 
-    j.effect("k", run=lambda: seen.extend([j.get_effect("k"), j.history("k")]), reconcile=unused())
+    j.effect("k", run=lambda: seen.extend([j.get_effect("k"), j.store.history("k")]), reconcile=unused())
 
     record, events = seen
     assert (record.key, record.phase, record.attempts, record.guarantee) == ("k", "intent", 1, "at_most_once")
@@ -172,7 +172,7 @@ def test_failed_effect_runs_again(j: Journal, clock: Clock) -> None:
     assert outcome == Accepted("m-1", "run")
     assert (run.count, reconcile.count) == (1, 0)
     assert phases(j, "k") == ["intent", "failed", "intent", "accepted"]
-    assert [event.attempt for event in j.history("k")] == [1, 1, 2, 2]
+    assert [event.attempt for event in j.store.history("k")] == [1, 1, 2, 2]
     record = j.get_effect("k")
     assert record is not None
     assert (record.attempts, record.first_at, record.last_at) == (2, START, START + 7)
@@ -211,7 +211,7 @@ def test_run_exception_records_released_event(j: Journal) -> None:
     assert record is not None
     assert (record.phase, record.reason) == ("intent", "run-failed")
     assert "socket died" in str(record.error)
-    intent, released = j.history("k")
+    intent, released = j.store.history("k")
     assert (intent.phase, released.phase) == ("intent", "released")
     assert (released.position, released.reason, released.owner) == (2, "run-failed", intent.owner)
     assert "socket died" in str(released.error)
@@ -239,7 +239,7 @@ def test_none_from_reconcile_records_uncertain(j: Journal) -> None:
 
     assert outcome == Uncertain()
     assert run.count == 0
-    event = j.history("k")[-1]
+    event = j.store.history("k")[-1]
     assert (event.phase, event.via) == ("uncertain", "reconcile")
     record = j.get_effect("k")
     assert record is not None
@@ -281,8 +281,8 @@ def test_not_performed_from_reconcile_runs_again(j: Journal) -> None:
     assert at_run == ["intent", "released", "failed", "intent"]
     assert (record.phase, record.attempts) == ("intent", 2)
     assert phases(j, "k") == ["intent", "released", "failed", "intent", "accepted"]
-    assert [event.attempt for event in j.history("k")][-3:] == [1, 2, 2]
-    assert [event.position for event in j.history("k")] == [1, 2, 3, 4, 5]
+    assert [event.attempt for event in j.store.history("k")][-3:] == [1, 2, 2]
+    assert [event.position for event in j.store.history("k")] == [1, 2, 3, 4, 5]
 
 
 def test_retry_that_raises_is_reconciled_again(j: Journal) -> None:

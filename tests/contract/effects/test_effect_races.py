@@ -98,7 +98,7 @@ def test_success_is_recorded_if_a_failover_lost_the_intent_of_a_retry(j: Any) ->
 
     j.effect("k", run=lambda: vars(j._store).update(standby))
 
-    assert (phases(j, "k"), list(j.verify())) == (["intent", "failed", "intent", "accepted"], [])
+    assert (phases(j, "k"), list(j.store.verify())) == (["intent", "failed", "intent", "accepted"], [])
 
 
 def test_stream_row_with_a_corrupt_key_length_is_reported(tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -115,10 +115,10 @@ def test_invalid_record_with_a_valid_checksum_is_reported_as_corrupt(j: Any) -> 
     log = j._store._log
     log[1:] = replace(log[1], previous=2), replace(log[2], payload=b'"\xff"')
 
-    for read in (lambda: j.history("k"), lambda: list(j.read())):
+    for read in (lambda: j.store.history("k"), lambda: list(j.read())):
         with pytest.raises(CorruptRecordError):
             read()
-    assert list(j.log())[2].kind == "corrupt"
+    assert list(j.store.log())[2].kind == "corrupt"
 
 
 def test_effect_cannot_be_cleared_during_reconcile(j: Journal) -> None:
@@ -207,7 +207,7 @@ def test_intent_is_not_committed_ahead_of_an_iterator(j: Journal) -> None:
 
     j.recover(intents=lambda c: containers[c.op_id]([Intent(c.op_id, Stub("id"))]))
 
-    assert [entry.fields["key"] for entry in j.log(after=3)] == list("aabbcc")
+    assert [entry.fields["key"] for entry in j.store.log(after=3)] == list("aabbcc")
 
 
 def test_recovery_ends_if_one_of_its_tasks_is_cancelled_before_it_starts() -> None:

@@ -234,7 +234,7 @@ def test_history_has_every_event_in_order(j: Journal, clock: Clock) -> None:
     j.resolve("k", NotPerformed("no"), expected_position=record.position, reason="asked")
     accept(j, "k", "m-1")
 
-    events = j.history("k")
+    events = j.store.history("k")
 
     assert isinstance(events, list)
     assert [(e.position, e.at - START, e.phase, e.attempt) for e in events] == [
@@ -259,9 +259,9 @@ def test_history_excludes_other_keys_and_steps(j: Journal) -> None:
     accept(j, ("k",))
     j.step("k", lambda: 1)
 
-    assert {e.key for e in j.history("k")} == {"k"}
+    assert {e.key for e in j.store.history("k")} == {"k"}
     assert phases(j, ("k",)) == ["intent", "accepted"]
-    assert j.history("unknown") == []
+    assert j.store.history("unknown") == []
 
 
 def test_positions_are_unique_and_contiguous(j: Journal) -> None:
@@ -272,7 +272,7 @@ def test_positions_are_unique_and_contiguous(j: Journal) -> None:
         j.effect(("e", index), run=lambda: 1, reconcile=Stub(NotPerformed("absent")))
         j.step(("e", index), lambda: 1)
         taken.append(j.head())
-        taken.extend(e.position for e in j.history(("e", index)))
+        taken.extend(e.position for e in j.store.history(("e", index)))
 
     assert sorted(taken) == list(range(1, j.head() + 1))
 
@@ -282,7 +282,7 @@ def test_long_history_is_complete(j: Journal) -> None:
     for _ in range(300):
         leave_failed(j, "k")
 
-    events = j.history("k")
+    events = j.store.history("k")
 
     assert len(events) == 600
     assert [e.attempt for e in events[::2]] == list(range(1, 301))
@@ -296,7 +296,7 @@ def test_owner_is_the_handle_that_wrote_the_intent(open_journal: Callable[..., J
     again = open_journal()
     accept(again, "c")
 
-    owners = [again.history(key)[0].owner for key in ("a", "b", "c")]
+    owners = [again.store.history(key)[0].owner for key in ("a", "b", "c")]
     assert owners[0] == owners[1] != owners[2]
     record = again.get_effect("a")
     assert record is not None

@@ -81,7 +81,7 @@ def test_similar_effect_keys_do_not_collide(j: Journal) -> None:
         assert type(record.key) is type(key)
         if isinstance(key, tuple):
             assert [type(part) for part in record.key] == [type(part) for part in key]
-        assert [e.key for e in j.history(key)] == [key, key]
+        assert [e.key for e in j.store.history(key)] == [key, key]
     assert sorted(map(repr, (r.key for r in j.effects()))) == sorted(map(repr, DISTINCT))
 
 
@@ -114,7 +114,7 @@ METHODS: dict[str, Callable[[Journal, Any], Any]] = {
     "run_effect": lambda j, key: j.run_effect(key, unused()),
     "step": lambda j, key: j.step(key, unused()),
     "get_effect": lambda j, key: j.get_effect(key),
-    "history": lambda j, key: j.history(key),
+    "history": lambda j, key: j.store.history(key),
     "resolve": lambda j, key: j.resolve(key, Uncertain(), expected_position=0, reason="r"),
     "clear_effect": lambda j, key: j.clear_effect(key, reason="r"),
 }
@@ -181,7 +181,7 @@ def test_effect_key_is_valid_for_longest_op_id(j: Journal, character: str) -> No
 
     assert (settled, settled.stopped, settled.ran) == (1, None, 1)
     assert [r.key for r in j.effects(prefix=(stream, 1, op_id))] == [(stream, 1, op_id, "mail", op_id)]
-    j.compact(stream, 1)
+    j.store.compact(stream, 1)
 
 
 def test_equal_tuples_are_same_key(j: Journal) -> None:

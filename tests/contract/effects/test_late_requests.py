@@ -117,7 +117,7 @@ def test_attempt_of_a_dead_owner_ends_when_found_or_at_its_deadline(
         clock.advance(20 * SECOND)
         assert unresolved(j.effect, "k", run=unused(), reconcile=Stub(None)).retry_at == START + (ended + 60) * SECOND
 
-    assert [event.reason for event in j.history("k")] == [None, "owner-dead"]
+    assert [event.reason for event in j.store.history("k")] == [None, "owner-dead"]
 
 
 def test_run_is_not_called_after_its_deadline(open_journal: Open, clock: Clock) -> None:

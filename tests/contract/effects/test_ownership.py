@@ -197,7 +197,7 @@ def test_idempotent_effect_of_a_killed_owner_is_run_again(j: Journal, start_peer
     owner.kill()
 
     assert call.result() == "mine"
-    assert [(e.phase, e.attempt) for e in j.history("k")] == [("intent", 1), ("intent", 2), ("accepted", 2)]
+    assert [(e.phase, e.attempt) for e in j.store.history("k")] == [("intent", 1), ("intent", 2), ("accepted", 2)]
 
 
 @pytest.mark.slow

@@ -243,7 +243,7 @@ def test_restored_journal_looks_up_an_effect_whose_release_was_not_committed(
     j: Journal, open_journal: Callable[..., Journal], tmp_path: Path
 ) -> None:
     times = [START]
-    j.backup(tmp_path / "backup")
+    j.store.backup(tmp_path / "backup")
     restored = open_journal(tmp_path / "backup", clock=lambda: times[0])
     restored.confirm_restored(without_logs=True, look_up_for=0)
     with pytest.raises(EffectUnresolvedError):

@@ -11,7 +11,6 @@ import pytest
 
 import journal
 from journal import Accepted, EffectFailedError, EffectUnresolvedError, Intent, Journal, NotPerformed, Uncertain
-from journal.admin import Admin
 from journal.errors import EffectPrunedError
 from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain
 from tests.support.stubs import Clock, Stub
@@ -51,7 +50,7 @@ def fail_to_connect(j: Journal) -> None:
 
 
 def deny(j: Journal) -> None:
-    j.resolve("k", NotPerformed("no"), expected_position=j.history("k")[-1].position, reason="checked")
+    j.resolve("k", NotPerformed("no"), expected_position=j.store.history("k")[-1].position, reason="checked")
 
 
 def test_result_has_the_requested_type(j: Journal) -> None:
@@ -65,7 +64,7 @@ def test_result_has_the_requested_type(j: Journal) -> None:
 
 def test_operators_result_of_another_type_raises_type_error(j: Journal) -> None:
     leave_uncertain(j, "k")
-    j.resolve("k", Accepted("vm-7"), expected_position=j.history("k")[-1].position, reason="checked")
+    j.resolve("k", Accepted("vm-7"), expected_position=j.store.history("k")[-1].position, reason="checked")
 
     with pytest.raises(TypeError, match="resolve it again"):
         j.result("k", returns=Machine)
@@ -136,7 +135,7 @@ def test_forgotten_effect_is_unresolved(j: Journal, clock: Clock) -> None:
     j.recover("machines", intents=lambda _: [Intent(key, Stub("vm-7"), idempotent="forever")], start="beginning")
     assert j.result(key) == "vm-7"
     clock.advance(91 * 86_400 * 10**9)
-    j.forget_events("", older_than=timedelta(days=90))
+    j.store.forget_events("", older_than=timedelta(days=90))
 
     with pytest.raises(EffectUnresolvedError, match="forgotten"):
         j.result(key)
@@ -144,7 +143,7 @@ def test_forgotten_effect_is_unresolved(j: Journal, clock: Clock) -> None:
 
 def test_pruned_result_raises_pruned_error(j: Journal) -> None:
     succeed(j)
-    j.prune_effects(settled_before=2**62)
+    j.store.prune_effects(settled_before=2**62)
 
     with pytest.raises(EffectPrunedError):
         j.result("k")
@@ -153,7 +152,7 @@ def test_pruned_result_raises_pruned_error(j: Journal) -> None:
 def test_erased_result_raises_pruned_error(open_journal: Open, path: Path) -> None:
     with journal.open(path) as j:
         succeed(j)
-        Admin(j).erase_effect("k", actor="ann", reason="a request")
+        j.admin.erase_effect("k", actor="ann", reason="a request")
 
     with pytest.raises(EffectPrunedError):
         open_journal().result("k")
@@ -170,7 +169,7 @@ def restore(open_journal: Open, path: Path, tmp_path: Path) -> Iterator[Restore]
     def lose(saved: list[Step], lost: list[Step]) -> Journal:
         with journal.open(tmp_path / "original", logger=logger) as j:
             j.append("orders", {}, op_id="7")
-            for step in [*saved, lambda j: j.backup(tmp_path / "backup"), *lost]:
+            for step in [*saved, lambda j: j.store.backup(tmp_path / "backup"), *lost]:
                 step(j)
         journal.restore(tmp_path / "backup", path)
         return open_journal()
@@ -208,7 +207,7 @@ def test_restored_refusal_is_certain_only_if_no_other_attempt_may_have_happened(
     j = restore(saved, lost)
     j.confirm_restored(logs=[tmp_path / "old.log"])
     succeed(j)  # This sends nothing, and records a lost refusal again.
-    assert j.history("k")[-1].reason == "permanent"
+    assert j.store.history("k")[-1].reason == "permanent"
 
     with pytest.raises(error):
         j.result("k")

@@ -54,7 +54,7 @@ def test_run_exception_is_recorded_as_failed_and_propagates(j: Journal, error: E
     assert record is not None
     assert (record.phase, record.attempts) == ("failed", 1)
     assert record.error == f"{type(error).__name__}: {error}"
-    event = j.history("k")[-1]
+    event = j.store.history("k")[-1]
     assert (event.phase, event.error) == ("failed", record.error)
 
 
@@ -82,7 +82,7 @@ def test_open_intent_is_run_again(j: Journal) -> None:
     assert record.phase == "intent"
 
     assert j.run_effect("k", lambda: "done") == "done"
-    assert [(e.phase, e.attempt) for e in j.history("k") if e.phase != "released"] == [
+    assert [(e.phase, e.attempt) for e in j.store.history("k") if e.phase != "released"] == [
         ("intent", 1),
         ("intent", 2),
         ("accepted", 2),

@@ -28,4 +28,4 @@ def positions(j: Journal, topic: str, tag: Tag[Any] = by_topic) -> list[int]:
 
 
 def times_behind(j: Journal) -> int:
-    return sum(entry.kind == "tags" and entry.fields["state"] == "behind" for entry in j.log())
+    return sum(entry.kind == "tags" and entry.fields["state"] == "behind" for entry in j.store.log())

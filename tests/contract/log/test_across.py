@@ -35,7 +35,7 @@ def test_operations_get_consecutive_positions_and_the_sequences_of_their_streams
     assert list(j.read(after=first.position)) == results
     assert list(j.read("ann")) == [results[0], results[3]]
     assert [call.kwargs["sequence"] for call in logger.calls if "sequence" in call.kwargs] == [1, 1, 2, 3, 2, 1]
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
     assert list(j.read("bob")) == [first, *results[1:3]]
 
 
@@ -44,14 +44,14 @@ def test_interleaved_streams_survive_reindex_and_backup(open_journal: Open, tmp_
     j = open_journal(state=TOTAL)
     results = j.append_across(INTERLEAVED)
 
-    j.reindex()
-    j.vacuum()
-    j.backup(tmp_path / "backup")
+    j.store.reindex()
+    j.store.vacuum()
+    j.store.backup(tmp_path / "backup")
 
     copy = open_journal(tmp_path / "backup", state=TOTAL)
     assert list(copy.read("ann")) == [results[0], results[3]]
     assert copy.load("bob") == j.load("bob")
-    assert list(copy.verify()) == []
+    assert list(copy.store.verify()) == []
 
 
 def test_hooks_see_each_operation_with_the_state_of_its_stream(open_journal: Open) -> None:
@@ -80,9 +80,9 @@ def test_cached_states_and_snapshots_end_at_the_last_operation_of_their_stream(o
     j = open_journal(state=reducer)
     assert (j.load("bob").state, j.load("bob").cursor) == (30, bob.position)
     assert applied == []
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
 
-    j.compact("ann", ann.position)
+    j.store.compact("ann", ann.position)
     j.append_across([("ann", "3", 3), ("cy", "2", 200)])
     assert [j.load(name).state for name in ("ann", "cy")] == [6, 300]
 
@@ -116,7 +116,7 @@ def test_unexpected_sequence_stores_nothing(j: Journal, stream: str) -> None:
 
 def test_whole_repeat_succeeds_before_expected_is_checked(j: Journal) -> None:
     debit, credit = j.append_across(TRANSFER, expected={"ann": 0})
-    j.compact("ann", debit.position)
+    j.store.compact("ann", debit.position)
 
     again = j.append_across(TRANSFER, expected={"ann": 0})
 
@@ -148,19 +148,19 @@ def test_halves_of_two_transfers_are_not_a_repeat(j: Journal) -> None:
 def test_reset_frees_the_ids_of_its_stream_only(j: Journal) -> None:
     j.append_across(TRANSFER)
 
-    j.reset("ann")
+    j.store.reset("ann")
     with pytest.raises(IdentityConflictError) as caught:
         j.append_across(TRANSFER)
     assert (caught.value.stream, caught.value.is_partial) == ("bob", True)
 
-    j.reset("bob")
+    j.store.reset("bob")
     assert j.find("bob", "t1") is None
     assert [(each.epoch, each.repeated) for each in j.append_across(TRANSFER)] == [(2, False)] * 2
 
 
 def test_empty_list_writes_nothing(j: Journal) -> None:
     assert j.append_across([], expected={"ann": 7}) == []
-    assert list(j.log()) == []
+    assert list(j.store.log()) == []
 
 
 def test_invalid_arguments_store_nothing(j: Journal) -> None:
@@ -177,7 +177,7 @@ def test_invalid_arguments_store_nothing(j: Journal) -> None:
         with pytest.raises(error, match=message):
             j.append_across(operations, expected=expected)
 
-    assert list(j.log()) == []
+    assert list(j.store.log()) == []
 
 
 def test_find_lets_the_retry_of_a_command_succeed(open_journal: Open) -> None:
@@ -237,4 +237,4 @@ def test_concurrent_enrolments_break_neither_limit(open_journal: Open, path: Any
         taken = [course for course in courses if student in seats[course]]
         assert len(taken) <= 2
         assert sorted(j.load(student).state) == (taken if writes_student else [])
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []

@@ -47,8 +47,8 @@ def test_stream_without_a_reducer_has_events_but_no_state(open_journal: Open) ->
 
     with pytest.raises(ValueError, match="'other' has no reducer"):
         j.load("other")
-    assert list(j.verify(deep=True)) == []
-    assert j.compact("other", 1) == 1
+    assert list(j.store.verify(deep=True)) == []
+    assert j.store.compact("other", 1) == 1
 
 
 def pay(tx: Transaction, stream: str) -> None:
@@ -59,7 +59,9 @@ MISTYPED: dict[str, Callable[[Journal], object]] = {
     "append": lambda j: j.append("totl:1", Paid(5), op_id="1"),
     "append_across": lambda j: j.append_across([("total:1", "1", Paid(5)), ("totl:1", "1", Paid(5))]),
     "execute": lambda j: j.execute(pay, "totl:1", key="1"),
-    "import_events": lambda j: j.import_events([{"stream": "totl:1", "op_id": "1", "at": 10**18, "data": Paid(5)}]),
+    "import_events": lambda j: j.store.import_events(
+        [{"stream": "totl:1", "op_id": "1", "at": 10**18, "data": Paid(5)}]
+    ),
 }
 
 
@@ -125,7 +127,7 @@ def test_stream_that_changes_its_reducer_is_replayed(open_journal: Open) -> None
 
 def test_compacted_stream_that_changes_its_reducer_needs_upgrade(open_journal: Open) -> None:
     j = open_journal(state=COUNTS)
-    j.compact("total:1", j.append("total:1", Paid(5), op_id="1").position)
+    j.store.compact("total:1", j.append("total:1", Paid(5), op_id="1").position)
     j.close()
     j = open_journal(state=TOTALS)
 
@@ -142,7 +144,7 @@ def test_process_without_the_reducer_cannot_compact_its_state_away(open_journal:
     j.close()
 
     with pytest.raises(InvalidCompactionError, match="state="):
-        open_journal(state=other).compact("total:1", 1)
+        open_journal(state=other).store.compact("total:1", 1)
 
 
 @pytest.mark.parametrize("other", [NAMES, COUNTS], ids=["no reducer", "shorter prefix"])
@@ -153,4 +155,4 @@ def test_snapshot_of_a_shorter_prefix_does_not_allow_compaction(open_journal: Op
         j.close()
 
     with pytest.raises(InvalidCompactionError, match="prefix 'total:'"):
-        open_journal(state=other).compact("total:1", 1)
+        open_journal(state=other).store.compact("total:1", 1)

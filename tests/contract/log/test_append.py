@@ -58,7 +58,7 @@ def test_sequences_are_per_stream_and_positions_are_global(j: Journal) -> None:
     a2 = committed(j.append("a", 2, op_id="2"))
 
     assert [(c.sequence, c.position) for c in (a1, b1, a2)] == [(1, 1), (1, 2), (2, 6)]
-    assert [event.position for event in j.history("k")] == [3, 4]
+    assert [event.position for event in j.store.history("k")] == [3, 4]
     assert j.head() == 6
 
 

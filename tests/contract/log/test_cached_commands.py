@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 import journal
 from journal import Journal, Reducer, Refused, SequenceConflictError, Transaction
-from journal.admin import Admin
 from journal.errors import InvalidOperationError, OperationRefusedError, StateErasedError
 from tests.support.operators import BY
 from tests.support.races import Races
@@ -79,7 +78,7 @@ def test_command_does_not_succeed_on_an_old_state(
 ) -> None:
     bank = open_bank()
     if is_reset:
-        other.reset("ann")
+        other.store.reset("ann")
     other.append("ann", -1, op_id="fee")
     head = other.head()
 
@@ -139,7 +138,7 @@ def test_hook_decides_on_the_current_state(open_bank: Open, other: Journal, hook
 @pytest.mark.parametrize("cents,stream", [(1, "ann"), (1, "bob"), (1, None), (11, None)])
 def test_erased_state_is_not_used(open_bank: Open, other: Journal, cents: int, stream: str | None) -> None:
     bank = open_bank()
-    Admin(other).erase_stream("ann", **BY)
+    other.admin.erase_stream("ann", **BY)
 
     for key in "12":  # The second time, the handle knows of the erasure.
         with pytest.raises(StateErasedError):
@@ -151,7 +150,7 @@ def test_erased_state_is_not_used(open_bank: Open, other: Journal, cents: int, s
 @pytest.mark.parametrize("stream", ["ann", "bob"])
 def test_command_succeeds_after_a_compaction(open_bank: Open, other: Journal, stream: str) -> None:
     bank = open_bank()
-    other.compact("ann", other.head())
+    other.store.compact("ann", other.head())
 
     bank.execute(withdraw, 10, stream, key="1")
 
@@ -196,12 +195,12 @@ def test_events_are_stored_if_the_epoch_leaves_the_cache_during_the_command(
     monkeypatch.setattr("journal._log.hooks.EPOCHS_CACHED_MAX", 1)
     bank = open_bank()
     bank.append("bob", 1, op_id="opening")
-    bank.reset("bob")
-    bank.reset("ann")
+    bank.store.reset("bob")
+    bank.store.reset("ann")
     bank.append("ann", 7, op_id="new")
     races.before(Hook, "deciding", lambda: bank.load("bob"))
 
     bank.execute(sweep, key="1")
 
     assert amounts(bank)[-2:] == [7, -7]
-    assert list(bank.verify(deep=True)) == []
+    assert list(bank.store.verify(deep=True)) == []

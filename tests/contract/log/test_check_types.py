@@ -244,7 +244,7 @@ def test_type_counts_as_used_if_the_search_gives_up(open_journal: Open, monkeypa
 def test_old_backup_refuses_nothing_until_a_release_has_opened_it(open_journal: Open, tmp_path: Path) -> None:
     with open_journal(events=Sold) as j:
         j.append("sales", Sold(cents=1), op_id="1")
-        j.backup(tmp_path / "backup")
+        j.store.backup(tmp_path / "backup")
     journal.restore(tmp_path / "backup", tmp_path / "for a later release")
     journal.restore(tmp_path / "backup", tmp_path / "for the same release")
 
@@ -381,7 +381,7 @@ def test_changed_default_is_reported_if_an_event_relies_on_it(
     in_dollars = paid(currency=(str, "USD"))
 
     with open_journal(events=in_dollars, readonly=True) as j:
-        assert [finding.kind for finding in j.verify(deep=True)] == ([] if was_always_stored else ["default"])
+        assert [finding.kind for finding in j.store.verify(deep=True)] == ([] if was_always_stored else ["default"])
     deploy(in_dollars)
     assert ("the default of Price.currency has changed" in caplog.text) != was_always_stored
 
@@ -395,6 +395,6 @@ def test_changed_default_of_an_omitted_field_is_reported(
     deploy(paid("EUR"), {})
 
     with open_journal(events=paid("USD"), readonly=True) as j:
-        assert [finding.kind for finding in j.verify(deep=True)] == ["default"]
+        assert [finding.kind for finding in j.store.verify(deep=True)] == ["default"]
     deploy(paid("USD"))
     assert "type_changed" in caplog.text

@@ -41,7 +41,7 @@ def test_deleted_cursor_does_not_block_compaction(open_journal: Callable[..., Jo
     j.save_cursor("retired", 1)
     j.save_cursor("other", 3)
     with pytest.raises(InvalidCompactionError) as caught:
-        j.compact("s", 3)
+        j.store.compact("s", 3)
 
     assert caught.value.cursor == "retired"
     for _ in range(2):
@@ -51,8 +51,8 @@ def test_deleted_cursor_does_not_block_compaction(open_journal: Callable[..., Jo
     j = open_journal()
 
     assert [saved.name for saved in j.cursors()] == ["other"]
-    assert j.compact("s", 3) == 3
-    assert list(j.verify()) == []
+    assert j.store.compact("s", 3) == 3
+    assert list(j.store.verify()) == []
 
 
 def test_readonly_handle_rejects_delete_cursor(open_journal: Callable[..., Journal]) -> None:
@@ -90,7 +90,7 @@ def test_cursor_below_the_floor_is_not_saved(j: Journal) -> None:
     for number in range(3):
         j.append("s", number, op_id=str(number))
     j.save_cursor("mailer", 3)
-    j.compact("s", j.cursor("mailer"))
+    j.store.compact("s", j.cursor("mailer"))
 
     with pytest.raises(CompactedCursorError):
         j.save_cursor("mailer", 1)
@@ -140,7 +140,7 @@ def test_passed_stream_overrides_that_of_the_recovery(j: Journal) -> None:
 def test_plain_number_keeps_the_saved_stream(j: Journal, position: int) -> None:
     j.append_all("orders", [("1", 1), ("2", 2)])
     j.save_cursor("mails", 1, stream="orders")
-    j.compact("clicks", j.append("clicks", 1, op_id="1").position)
+    j.store.compact("clicks", j.append("clicks", 1, op_id="1").position)
 
     j.save_cursor("mails", position)
 

@@ -13,7 +13,6 @@ import pytest
 
 from journal import Journal
 from tests.contract.log.enqueuing import enqueue
-from tests.support.async_adapter import admin_of
 from tests.support.models import CONSTANT_FACTORIES, LIBRARIES, dataclass, factory, struct
 
 Open = Callable[..., Journal]
@@ -26,7 +25,7 @@ def test_event_that_omits_todays_date_is_refused(open_journal: Open, path: Any, 
     j = open_journal(events=model("Sold", line=line | None))
 
     assert j.drain() == 2
-    (refused,) = admin_of(j).outbox()
+    (refused,) = j.admin.outbox()
     assert "lacks Line.on" in str(refused.reason)
 
 
@@ -47,7 +46,7 @@ def test_event_with_a_private_lock_is_refused_with_advice(open_journal: Open, pa
     j = open_journal(events=Sold)
     j.drain()
 
-    (refused,) = admin_of(j).outbox()
+    (refused,) = j.admin.outbox()
     assert "remove from its class any private attribute" in str(refused.reason)
 
 
@@ -56,14 +55,14 @@ def test_event_that_cannot_be_compared_is_refused_and_blocks_nothing(open_journa
     j = open_journal(events=struct("Sold", price=Decimal))
 
     assert j.drain() == 1
-    assert ["comparison raised" in str(entry.reason) for entry in admin_of(j).outbox()] == [True]
+    assert ["comparison raised" in str(entry.reason) for entry in j.admin.outbox()] == [True]
 
 
 def test_deep_verify_reports_a_stored_event_that_cannot_be_compared(open_journal: Open) -> None:
     with open_journal() as untyped:
         untyped.append("order-1", {"price": "sNaN"}, op_id="1")
 
-    (finding,) = open_journal(events=struct("Sold", price=Decimal)).verify(deep=True)
+    (finding,) = open_journal(events=struct("Sold", price=Decimal)).store.verify(deep=True)
 
     assert "comparison raised" in finding.problem
 
@@ -75,7 +74,7 @@ def test_event_that_a_filter_by_its_class_would_skip_is_refused(open_journal: Op
     j.drain()
 
     assert [event.data for event in j.read(types=refund)] == [event.data for event in j.read()] == [refund(cents=2)]
-    assert ["name of another type" in str(entry.reason) for entry in admin_of(j).outbox()] == [True]
+    assert ["name of another type" in str(entry.reason) for entry in j.admin.outbox()] == [True]
 
 
 class Colour(enum.Enum):
@@ -120,7 +119,7 @@ def test_events_that_always_read_the_same_are_admitted(open_journal: Open, path:
     j = open_journal(events=union)
     j.drain()
 
-    assert admin_of(j).outbox() == []
+    assert j.admin.outbox() == []
     assert j.sequence("order-1") == len(CORRECT_FIELDS)
 
 
@@ -133,6 +132,6 @@ def test_event_that_omits_a_random_default_is_refused(open_journal: Open, path: 
     j.drain()
 
     assert [event.data.id for event in j.read()] == [given_id]
-    (refused,) = admin_of(j).outbox()
+    (refused,) = j.admin.outbox()
     assert "$.id" in str(refused.reason)
     assert "validate_default" not in str(refused.reason)

@@ -25,7 +25,7 @@ def test_envelope_is_the_same_at_append_and_at_replay(open_journal: Callable[...
 
         assert len(expected) == 4
         assert j.load("s").state == expected
-        assert list(j.verify(deep=True)) == []
+        assert list(j.store.verify(deep=True)) == []
 
     replaying = open_journal(events=Decimal, state=Reducer(list, remember, Seen, version=2, envelope=True))
     assert replaying.load("s").state == expected

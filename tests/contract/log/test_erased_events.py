@@ -8,7 +8,6 @@ import pytest
 import journal
 from journal import AlreadyCommitted, IdentityConflictError, Journal, StateErasedError
 from journal._retention import compaction
-from journal.admin import Admin
 from tests.support.operators import BY
 from tests.support.postgres import connect
 from tests.support.races import Races
@@ -24,14 +23,14 @@ def j(path: Path) -> Iterator[Journal]:
         importer.append("ann", ADDRESS, op_id="signup")
     with journal.open(path, state=LAST) as j:
         yield j
-        assert list(j.verify(deep=True)) == []
+        assert list(j.store.verify(deep=True)) == []
 
 
 @pytest.mark.parametrize("is_cached", [True, False])
 def test_state_without_a_snapshot_is_erased(j: Journal, is_cached: bool) -> None:
     if is_cached:
         j.load("ann")
-    Admin(j).erase_stream("ann", **BY)
+    j.admin.erase_stream("ann", **BY)
 
     with pytest.raises(StateErasedError):
         j.load("ann")
@@ -52,9 +51,9 @@ def test_state_without_a_snapshot_is_erased(j: Journal, is_cached: bool) -> None
 )
 def test_erased_id_is_refused_after_a_reset(j: Journal, history: str) -> None:
     actions: dict[str, Callable[[], object]] = {
-        "erase": lambda: Admin(j).erase_stream("ann", **BY),
-        "reset": lambda: j.reset("ann"),
-        "compact": lambda: j.compact("ann", j.head()),
+        "erase": lambda: j.admin.erase_stream("ann", **BY),
+        "reset": lambda: j.store.reset("ann"),
+        "compact": lambda: j.store.compact("ann", j.head()),
     }
     for name in history.split():
         actions[name]()
@@ -72,17 +71,17 @@ def test_erased_id_is_refused_after_a_reset(j: Journal, history: str) -> None:
 
 
 def test_reset_frees_an_id_that_was_first_used_after_the_erasure(j: Journal) -> None:
-    Admin(j).erase_stream("ann", **BY)
+    j.admin.erase_stream("ann", **BY)
     for _ in range(2):
-        j.reset("ann")
+        j.store.reset("ann")
         assert not j.append("ann", "hello", op_id="new").repeated
-        j.compact("ann", j.head())
+        j.store.compact("ann", j.head())
 
 
 def test_retry_before_the_next_reset_is_a_repeat(j: Journal) -> None:
-    j.reset("ann")
+    j.store.reset("ann")
     j.append("ann", ADDRESS, op_id="signup")
-    Admin(j).erase_stream("ann", **BY)
+    j.admin.erase_stream("ann", **BY)
     for _ in range(2):
         assert isinstance(j.append("ann", ADDRESS, op_id="signup"), AlreadyCommitted)
 
@@ -93,35 +92,35 @@ def test_erasure_applies_to_another_handle_and_its_outbox(postgres_url: str) -> 
     with journal.open(postgres_url) as operator, journal.open(postgres_url, state=LAST) as j:
         operator.append("ann", ADDRESS, op_id="signup")
         j.load("ann")
-        Admin(operator).erase_stream("ann", **BY)
+        operator.admin.erase_stream("ann", **BY)
         with pytest.raises(StateErasedError):
             j.load("ann")
-        operator.reset("ann")
+        operator.store.reset("ann")
         with connect(postgres_url) as connection:
             j.enqueue(connection, "ann", ADDRESS, op_id="signup")
             j.enqueue(connection, "ann", "hello", op_id="new")
 
         for _ in range(2):
             j.drain()
-            (entry,) = Admin(j).outbox()
+            (entry,) = j.admin.outbox()
             assert "erased" in str(entry.reason)
             assert ADDRESS not in repr(entry)
-            Admin(j).retry_outbox(entry.id, actor="ann", reason="fixed")
+            j.admin.retry_outbox(entry.id, actor="ann", reason="fixed")
         assert [event.data for event in j.read()] == ["hello"]
 
 
 def test_append_does_not_continue_from_a_cached_state_that_was_erased(j: Journal) -> None:
     j.append("bob", ADDRESS, op_id="signup")
-    Admin(j).erase_stream("bob", **BY)
+    j.admin.erase_stream("bob", **BY)
 
     with pytest.raises(StateErasedError):
         j.append("bob", "hello", op_id="new")
 
 
 def test_id_that_is_erased_during_a_compaction_stays_refused(j: Journal, races: Races) -> None:
-    races.before(compaction, "_without_content", lambda: Admin(j).erase_stream("ann", **BY))
-    j.compact("ann", j.head())
-    j.reset("ann")
+    races.before(compaction, "_without_content", lambda: j.admin.erase_stream("ann", **BY))
+    j.store.compact("ann", j.head())
+    j.store.reset("ann")
 
     with pytest.raises(IdentityConflictError, match="erased"):
         j.append("ann", ADDRESS, op_id="signup")
@@ -132,14 +131,14 @@ def test_id_that_is_erased_during_a_compaction_stays_refused(j: Journal, races: 
 def test_retry_of_an_erased_outbox_entry_keeps_its_reason(empty_postgres_journal: str) -> None:
     with journal.open(empty_postgres_journal, events=str) as j:
         j.append("ann", ADDRESS, op_id="signup")
-        Admin(j).erase_stream("ann", **BY)
-        j.reset("ann")
+        j.admin.erase_stream("ann", **BY)
+        j.store.reset("ann")
         with connect(empty_postgres_journal) as connection:
             j.enqueue(connection, "ann", ADDRESS, op_id="signup")
         j.drain()
-        (refused,) = Admin(j).outbox()
+        (refused,) = j.admin.outbox()
 
-        Admin(j).retry_outbox(refused.id, actor="ann", reason="fixed")
+        j.admin.retry_outbox(refused.id, actor="ann", reason="fixed")
         j.drain()
 
-        assert list(Admin(j).outbox()) == [refused]
+        assert list(j.admin.outbox()) == [refused]

@@ -15,7 +15,6 @@ import journal
 from journal import Journal
 from journal._format.tables import PENDING_TIMERS, TIMER_LISTS
 from journal._storage import Write, scan_all
-from journal.admin import Admin
 from journal.values import Finding
 from tests.support import models
 
@@ -35,7 +34,7 @@ def verify(open_journal: Open, events: list[Any], operation: Any, **options: Any
     with open_journal() as j:
         j.append_all("ann", [(f"e{number}", event) for number, event in enumerate(events, 1)])
     with open_journal(events=operation, readonly=True, **options) as j:
-        return list(j.verify(deep=True))
+        return list(j.store.verify(deep=True))
 
 
 def test_event_that_a_validator_no_longer_accepts_is_reported(open_journal: Open) -> None:
@@ -124,12 +123,12 @@ def test_findings_are_grouped_by_type_and_cause(open_journal: Open) -> None:
 
 def test_events_that_no_read_returns_are_not_checked(open_journal: Open) -> None:
     with open_journal() as j:
-        j.compact("compacted", j.append("compacted", "invalid", op_id="1").position)
+        j.store.compact("compacted", j.append("compacted", "invalid", op_id="1").position)
         j.append("reset", "invalid", op_id="1")
-        j.reset("reset")
+        j.store.reset("reset")
         kept = j.append("compacted", "invalid", op_id="2")
 
-    assert [finding.position for finding in open_journal(events=Paid).verify(deep=True)] == [kept.position]
+    assert [finding.position for finding in open_journal(events=Paid).store.verify(deep=True)] == [kept.position]
 
 
 def test_changed_default_is_reported_for_the_events_that_rely_on_it(open_journal: Open) -> None:
@@ -139,12 +138,12 @@ def test_changed_default_is_reported_for_the_events_that_rely_on_it(open_journal
     with open_journal(events=first) as j:
         old = j.append("ann", first(cents=500), op_id="without a currency")
     with open_journal(events=in_euros, readonly=True) as j:
-        assert list(j.verify(deep=True)) == []
+        assert list(j.store.verify(deep=True)) == []
     with open_journal(events=in_euros) as j:
         j.append("ann", in_euros(cents=500), op_id="with a currency")
 
     with open_journal(events=in_dollars, readonly=True) as j:
-        (finding,) = j.verify(deep=True)
+        (finding,) = j.store.verify(deep=True)
 
     assert (finding.table, finding.kind, finding.position) == ("events", "default", old.position)
     assert finding.problem.startswith("1 event ")
@@ -158,10 +157,10 @@ def test_change_that_check_types_would_reject_is_reported_and_not_recorded(open_
         j.append("ann", before(discount=300), op_id="1")
 
     with open_journal(events=renamed, readonly=True) as j:
-        assert list(j.verify()) == []
-        misread, dropped = j.verify(deep=True)
+        assert list(j.store.verify()) == []
+        misread, dropped = j.store.verify(deep=True)
     with open_journal(events=renamed, readonly=True, check_types="off") as j:
-        assert list(j.verify(deep=True)) == [dropped]
+        assert list(j.store.verify(deep=True)) == [dropped]
 
     with pytest.raises(TypeError) as rejected:
         open_journal(events=renamed)
@@ -175,10 +174,10 @@ def test_timers_whose_type_was_removed_are_reported(open_journal: Open) -> None:
     with open_journal(events=placed | expired) as j:
         for number in range(10):
             j.schedule(f"order-{number}", expired(), op_id="expiry", after=timedelta(days=1))
-        assert list(j.verify(deep=True)) == []
+        assert list(j.store.verify(deep=True)) == []
 
     with open_journal(events=placed, readonly=True) as j:
-        (finding,) = j.verify(deep=True)
+        (finding,) = j.store.verify(deep=True)
 
     assert (finding.table, finding.kind, finding.position) == ("timers", "unreadable", None)
     assert finding.problem.startswith("10 timers of type 'Expired', such as 'expiry' of stream 'order-0': ")
@@ -191,7 +190,7 @@ def test_changed_default_that_a_timer_relies_on_is_reported(open_journal: Open) 
     open_journal(events=models.dataclass("Renewed", cents=int, currency=(str, "EUR"))).close()
 
     with open_journal(events=models.dataclass("Renewed", cents=int, currency=(str, "USD")), readonly=True) as j:
-        assert [(finding.table, finding.kind) for finding in j.verify(deep=True)] == [("timers", "default")]
+        assert [(finding.table, finding.kind) for finding in j.store.verify(deep=True)] == [("timers", "default")]
 
 
 @pytest.mark.parametrize("method", ["schedule", "cron"])
@@ -226,13 +225,13 @@ def test_timers_missing_from_their_queue_are_reported_until_a_release_repairs_it
         j.schedule(f"order-{number}", "expired", op_id="expiry", after=timedelta(0))
     j._handle.group.commit_one(Write(rows=[(row.key, None) for row in scan_all(j._store, PENDING_TIMERS)]))
 
-    findings = list(j.verify(deep=True))
+    findings = list(j.store.verify(deep=True))
 
     assert len(findings) == 8
     assert findings[0].problem.startswith("the timers of stream 'order-0' are missing from their queue")
-    Admin(Journal(j._handle)).release_timers(actor="ann", reason="repair the queue")
-    assert list(j.verify(deep=True)) == []
-    assert j.fire_timers() == 8
+    j.admin.release_timers(actor="ann", reason="repair the queue")
+    assert list(j.store.verify(deep=True)) == []
+    assert j.admin.fire_timers() == 8
 
 
 def test_unreadable_timers_are_reported_but_not_one_that_is_cancelled_meanwhile(j: Journal) -> None:
@@ -240,7 +239,7 @@ def test_unreadable_timers_are_reported_but_not_one_that_is_cancelled_meanwhile(
         j.schedule(stream, "expired", op_id="expiry", after=timedelta(days=1))
     j._handle.group.commit_one(Write(rows=[(TIMER_LISTS + b"ann", b"nonsense")]))
 
-    findings = (finding for finding in j.verify(deep=True) if finding.table == "timers")
+    findings = (finding for finding in j.store.verify(deep=True) if finding.table == "timers")
     assert next(findings).problem.startswith("the timers of stream 'ann' cannot be read")
     j.cancel_timers("bob", op_id="cancellation")
 
@@ -256,10 +255,10 @@ def test_snapshots_of_a_changed_reducer_are_reported_until_its_version_is_increa
         j.append("ann", 10, op_id="1")
 
     with release(fee=1) as j:
-        (finding,) = j.verify(deep=True)
+        (finding,) = j.store.verify(deep=True)
         assert "increase the reducer's version" in finding.problem
     with release(fee=1, version=2) as j:
-        assert list(j.verify(deep=True)) == []
+        assert list(j.store.verify(deep=True)) == []
 
 
 def test_each_compacted_stream_that_cannot_be_loaded_is_reported(path: Path) -> None:
@@ -267,17 +266,17 @@ def test_each_compacted_stream_that_cannot_be_loaded_is_reported(path: Path) -> 
         return journal.open(path, state=journal.Reducer(int, lambda total, cents: total + 100 // cents, int, **options))
 
     def compact(j: journal.Journal, stream: str) -> None:
-        j.compact(stream, j.append(stream, 10, op_id="1").position)
+        j.store.compact(stream, j.append(stream, 10, op_id="1").position)
 
     def unloadable(**options: Any) -> list[str]:
         with release(**options) as j:
-            problems = [finding.problem for finding in j.verify(deep=True)]
+            problems = [finding.problem for finding in j.store.verify(deep=True)]
             return [name for name in j.streams() for problem in problems if repr(name) in problem]
 
     with release() as j:
         for stream in ("erased", "healthy", "rejected"):
             compact(j, stream)
-        Admin(j).erase_stream("erased", actor="eve", reason="requested")
+        j.admin.erase_stream("erased", actor="eve", reason="requested")
     with journal.open(path) as j:
         compact(j, "unsaved")
         j.append("rejected", 0, op_id="2")

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 import journal
 from journal import AlreadyCommitted, IdentityConflictError, Journal, Reducer, Refused, Transaction
-from journal.admin import Admin
 from journal.errors import EffectPrunedError, InvalidOperationError, OperationRefusedError
 from tests.support.cli import run
 from tests.support.operators import BY
@@ -63,7 +62,7 @@ def bank(open_journal: Open) -> Iterator[Journal]:
     j = open_journal(state=BALANCE)
     j.append("ann", 10, op_id="opening")
     yield j
-    assert list(j.verify(deep=True)) == []
+    assert list(j.store.verify(deep=True)) == []
 
 
 def test_retry_returns_the_first_events_although_the_command_now_refuses(bank: Journal) -> None:
@@ -121,7 +120,7 @@ def test_command_runs_again_if_a_loaded_stream_changes(bank: Journal, decision: 
     def outdated(tx: Transaction) -> None:
         tx.load("ann")
         if is_reset:
-            meanwhile(bank.reset, "ann")
+            meanwhile(bank.store.reset, "ann")
         meanwhile(bank.append, "ann", 1, op_id="other")
         if decision == "refuse":
             raise Refused
@@ -222,19 +221,19 @@ def test_retry_after_maintenance_returns_a_result_for_each_event(path: Any, acti
         j.append("ann", 10, op_id="opening")
         first = j.execute(transfer, "ann", "bob", 5, key="r1")
         if "compact" in actions:
-            j.compact("bob", j.head())
+            j.store.compact("bob", j.head())
         if "erase" in actions:
-            Admin(j).erase_stream("bob", **BY)
+            j.admin.erase_stream("bob", **BY)
         if "reset" in actions:
-            j.reset("bob")
+            j.store.reset("bob")
         if isinstance(path, Path):
-            j.reindex()
+            j.store.reindex()
 
         again = j.execute(transfer, "ann", "bob", 5, key="r1")
 
         assert [(each.position, each.repeated) for each in again] == [(each.position, True) for each in first]
         assert isinstance(again[1], AlreadyCommitted) is (actions != "reset")
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []
     if actions != "erase":
         with journal.open(path, state=BALANCE, wait_timeout=1) as j:
             assert len(j.execute(transfer, "bob", "ann", 0, key="r2")) == 2
@@ -242,7 +241,7 @@ def test_retry_after_maintenance_returns_a_result_for_each_event(path: Any, acti
 
 def test_retry_after_pruning_raises(bank: Journal) -> None:
     bank.execute(transfer, "ann", "bob", 5, key="r1")
-    assert bank.prune_effects(settled_before=2**62) == 1
+    assert bank.store.prune_effects(settled_before=2**62) == 1
 
     with pytest.raises(EffectPrunedError, match="command with the key 'r1' has already happened"):
         bank.execute(transfer, "ann", "bob", 5, key="r1")
@@ -259,7 +258,7 @@ def test_retry_returns_more_events_than_one_read_holds() -> None:
 
 def test_backup_keeps_the_key(bank: Journal, tmp_path: Path) -> None:
     first = bank.execute(transfer, "ann", "bob", 10, key="r1")
-    bank.backup(tmp_path / "backup")
+    bank.store.backup(tmp_path / "backup")
 
     with journal.open(tmp_path / "backup", state=BALANCE) as restored:
         assert restored.execute(transfer, "ann", "bob", 10, key="r1") == as_repeats(first)
@@ -349,7 +348,7 @@ def test_retry_keeps_the_order_of_events_that_an_append_has_stored(open_journal:
 def test_retry_after_the_key_was_erased_raises(path: Path) -> None:
     with journal.open(path) as j:
         j.execute(deposit, "ann", [5], key="1")
-        Admin(j).erase_effect(("journal.command", "1"), **BY)
+        j.admin.erase_effect(("journal.command", "1"), **BY)
 
         with pytest.raises(EffectPrunedError):
             j.execute(deposit, "ann", [5], key="1")

@@ -54,7 +54,7 @@ def test_follow_continues_in_the_next_epoch(j: Journal) -> None:
     j.append("chat", "old", op_id="1")
     following = j.follow("chat", after=0)
     assert next(following).data == "old"
-    j.reset("chat")
+    j.store.reset("chat")
     new = j.append("chat", "new", op_id="1")
 
     assert next(following) == new
@@ -96,7 +96,7 @@ def test_follower_that_compaction_overtakes_raises(j: Journal, stream: str | Non
     j.append("chat", 1, op_id="1")
     following = j.follow(stream, after=0)
     next(following)
-    j.compact("chat", j.append("chat", 2, op_id="2").position)
+    j.store.compact("chat", j.append("chat", 2, op_id="2").position)
 
     with pytest.raises(CompactedCursorError):
         next(following)

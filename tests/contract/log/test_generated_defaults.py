@@ -83,7 +83,7 @@ def test_alias_is_accepted_only_if_the_old_events_have_it(open_journal: Open) ->
 
     with refused():
         open_journal(events=release("soldOn"))
-    assert not list(open_journal(events=release("day")).verify(deep=True))
+    assert not list(open_journal(events=release("day")).store.verify(deep=True))
 
 
 def test_class_without_events_may_gain_a_generated_default(open_journal: Open) -> None:
@@ -98,14 +98,14 @@ def test_upcast_may_set_the_field(open_journal: Open) -> None:
     j = open_journal(events=sold(on=TODAY), upcast={"sold": lambda old: {"on": "2026-01-02"} | old})
 
     assert [each.data.on for each in j.read()] == [DAY]
-    assert not list(j.verify(deep=True))
+    assert not list(j.store.verify(deep=True))
 
 
 def test_overruled_refusal_stops_no_later_release_but_is_a_finding(open_journal: Open) -> None:
     store(open_journal, sold()())
     open_journal(events=sold(on=TODAY), check_types="warn").close()
 
-    (finding,) = open_journal(events=sold(on=TODAY, note=(str, ""))).verify(deep=True)
+    (finding,) = open_journal(events=sold(on=TODAY, note=(str, ""))).store.verify(deep=True)
 
     assert finding.kind == "unstable"
     assert "lacks Sold.on" in finding.problem

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 import journal
 from journal import Execute, Journal, Reducer, Refused, Tag, Transaction
-from journal.admin import Admin
 from journal.errors import StateErasedError
 from tests.support.operators import BY
 
@@ -102,7 +101,7 @@ def test_run_on_a_right_guess_counts(bank: Journal, other: Journal) -> None:
 
 def test_event_joins_the_new_epoch_of_a_stream_that_was_reset(bank: Journal, other: Journal) -> None:
     other.append("ann", 10, op_id="opening")
-    other.reset("ann")
+    other.store.reset("ann")
 
     (event,) = bank.execute(act, "ann", key="1")
 
@@ -111,7 +110,7 @@ def test_event_joins_the_new_epoch_of_a_stream_that_was_reset(bank: Journal, oth
 
 
 def test_compacted_stream_is_not_taken_for_empty(bank: Journal, other: Journal) -> None:
-    other.compact("ann", other.append("ann", 10, op_id="opening").position)
+    other.store.compact("ann", other.append("ann", 10, op_id="opening").position)
 
     bank.execute(act, "ann", key="1")
 
@@ -123,7 +122,7 @@ def test_stream_that_was_forgotten_entirely_is_empty(bank: Journal, postgres_url
         plain.append("ann", 10, op_id="opening")
         plain.recover("reader", intents=lambda _: [], start="beginning")
         for _ in range(2):  # The first call deletes the event, and the second one the stream.
-            plain.forget_events("ann", older_than=timedelta(microseconds=1), with_streams=True)
+            plain.store.forget_events("ann", older_than=timedelta(microseconds=1), with_streams=True)
 
     (event,) = bank.execute(act, "ann", key="1")
 
@@ -132,19 +131,19 @@ def test_stream_that_was_forgotten_entirely_is_empty(bank: Journal, postgres_url
 
 def test_stream_whose_events_were_forgotten_keeps_its_state(bank: Journal, other: Journal) -> None:
     other.append("ann", 10, op_id="opening")
-    other.compact("ann", other.head())
-    assert other.forget_events("ann", older_than=timedelta(microseconds=1), with_streams=True).events == 1
+    other.store.compact("ann", other.head())
+    assert other.store.forget_events("ann", older_than=timedelta(microseconds=1), with_streams=True).events == 1
 
     bank.execute(act, "ann", key="1")
 
     assert (seen, other.load("ann").state) == ([0, 10], 20)
-    assert list(other.verify(deep=True)) == []
+    assert list(other.store.verify(deep=True)) == []
 
 
 @pytest.mark.parametrize("if_empty", ["append", "refuse", "return"])
 def test_erased_stream_raises_and_ends_the_guessing(bank: Journal, other: Journal, if_empty: str) -> None:
     other.append_across([("ann", "opening", 10), ("eve", "opening", 7)])
-    Admin(other).erase_stream("ann", **BY)
+    other.admin.erase_stream("ann", **BY)
 
     with pytest.raises(StateErasedError):
         bank.execute(act, "ann", if_empty, key="1")

@@ -9,7 +9,6 @@ import pytest
 
 from journal import Journal
 from journal._storage import HELD, OUTBOX, REFUSED, pack_u64
-from journal.admin import Admin
 from tests.contract.conftest import Facade, SyncFacade
 from tests.support.outbox import stored_entry
 from tests.support.rows import commit
@@ -48,7 +47,7 @@ def facade() -> Facade:
 
 
 def only_reason(j: Journal) -> str:
-    (entry,) = Admin(j).outbox()
+    (entry,) = j.admin.outbox()
     return str(entry.reason)
 
 
@@ -58,7 +57,7 @@ def test_spaces_around_a_value_are_not_stored(plant: Plant, tmp_path: Path) -> N
     j.drain()
 
     assert [event.data for event in j.read()] == [1, 2]
-    j.backup(tmp_path / "backup")  # This checks the digests.
+    j.store.backup(tmp_path / "backup")  # This checks the digests.
 
 
 MALFORMED: dict[str, dict[str, Any]] = {
@@ -79,17 +78,17 @@ MALFORMED: dict[str, dict[str, Any]] = {
 @pytest.mark.parametrize("fields", MALFORMED.values(), ids=MALFORMED)
 def test_malformed_entry_blocks_nothing_and_can_be_listed_and_discarded(plant: Plant, fields: Any) -> None:
     j = plant(stored_entry(**fields), stored_entry(op_id="2", payload=b"2"))
-    assert Admin(j).status().outbox == 2
+    assert j.admin.status().outbox == 2
 
     assert j.drain() == 1
     assert "malformed" in only_reason(j)
-    assert "EVIL" not in repr(Admin(j).outbox())
+    assert "EVIL" not in repr(j.admin.outbox())
 
-    assert Admin(j).retry_outbox(1, actor="ann", reason="fixed")
+    assert j.admin.retry_outbox(1, actor="ann", reason="fixed")
     assert j.drain() == 0
-    assert Admin(j).discard_outbox(1, actor="ann", reason="obsolete")
+    assert j.admin.discard_outbox(1, actor="ann", reason="obsolete")
     assert [event.data for event in j.read()] == [2]
-    assert Admin(j).outbox() == []
+    assert j.admin.outbox() == []
 
 
 def test_value_above_the_limit_is_malformed(plant: Plant, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -110,7 +109,7 @@ def test_reason_that_no_handle_has_written_is_not_listed(plant: Plant, table: by
 def test_held_entry_without_a_valid_time_is_not_overdue(plant: Plant) -> None:
     j = plant(stored_entry(at=-1), table=HELD)
 
-    status = Admin(j).status()
+    status = j.admin.status()
 
     assert (status.unchecked, status.needs_operator) == (1, False)
 

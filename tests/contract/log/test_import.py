@@ -13,7 +13,6 @@ import pytest
 
 import journal
 from journal import Committed, IdentityConflictError, Intent, Journal, Reducer
-from journal.admin import Admin
 from journal.errors import InvalidOperationError, OperationRefusedError
 from tests.support.stubs import Clock, Stub
 
@@ -39,19 +38,19 @@ def row(number: int, **fields: Any) -> dict[str, Any]:
 
 @pytest.mark.parametrize("at", [PAST, PAST_TEXT, datetime.fromisoformat(PAST_TEXT)])
 def test_event_keeps_its_time_actor_and_metadata(j: Journal, clock: Clock, at: object) -> None:
-    assert j.import_events([row(1, at=at, actor="bob", metadata={"ip": "::1", "$imported": "earlier"})]) == 1
+    assert j.store.import_events([row(1, at=at, actor="bob", metadata={"ip": "::1", "$imported": "earlier"})]) == 1
 
     (event,) = j.read()
     assert (event.at, event.actor, event.metadata) == (PAST, "bob", {"ip": "::1", "$imported": str(clock.now)})
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
 
 
 def test_repeats_are_skipped_and_reducer_sees_the_rest(open_journal: Open) -> None:
     j = open_journal(state=Reducer(int, operator.add, int))
 
-    assert j.import_events([]) == 0
-    assert j.import_events([row(1), row(2), row(1), row(3)]) == 3
-    assert j.import_events([row(2, at=PAST + 1), row(4)]) == 1
+    assert j.store.import_events([]) == 0
+    assert j.store.import_events([row(1), row(2), row(1), row(3)]) == 3
+    assert j.store.import_events([row(2, at=PAST + 1), row(4)]) == 1
 
     assert [(each.data, each.at) for each in j.read()] == [(number, PAST) for number in (1, 2, 3, 4)]
     assert j.load("ann").state == 10
@@ -60,12 +59,12 @@ def test_repeats_are_skipped_and_reducer_sees_the_rest(open_journal: Open) -> No
 def test_stream_whose_rows_are_all_repeats_keeps_its_state(open_journal: Open) -> None:
     total = Reducer(int, operator.add, int)
     j = open_journal(state=total)
-    j.import_events([row(1), row(2)])
+    j.store.import_events([row(1), row(2)])
 
-    j.import_events([row(1), row(2), row(1, stream="bob")])
+    j.store.import_events([row(1), row(2), row(1, stream="bob")])
 
     assert j.load("ann").cursor == 2
-    j.compact("ann", j.head())
+    j.store.compact("ann", j.head())
     j.append("ann", 3, op_id="3")
     j.close()
     assert open_journal(state=total).load("ann").state == 6
@@ -73,19 +72,19 @@ def test_stream_whose_rows_are_all_repeats_keeps_its_state(open_journal: Open) -
 
 def test_import_does_not_need_the_state_of_a_stream_whose_rows_are_all_repeats(open_journal: Open) -> None:
     j = open_journal()
-    j.import_events([row(1)])
-    j.compact("ann", j.head())  # No state is saved.
+    j.store.import_events([row(1)])
+    j.store.compact("ann", j.head())  # No state is saved.
     j.close()
     j = open_journal(state=Reducer(int, operator.add, int))
 
-    assert j.import_events([row(1), row(1, stream="bob")]) == 1
+    assert j.store.import_events([row(1), row(1, stream="bob")]) == 1
 
 
 def test_import_does_not_bring_back_compacted_events(j: Journal) -> None:
-    j.import_events([row(1)])
-    j.compact("ann", j.head())
+    j.store.import_events([row(1)])
+    j.store.compact("ann", j.head())
 
-    assert j.import_events([row(1)]) == 0
+    assert j.store.import_events([row(1)]) == 0
 
 
 @pytest.mark.parametrize(
@@ -116,18 +115,18 @@ def test_bad_row_is_named_and_import_can_be_repeated(
     j = open_journal(events=int, authorize=lambda actor, *_: actor != "eve")
 
     with pytest.raises(error, match=field) as caught:
-        j.import_events([row(1), bad, row(3)])
+        j.store.import_events([row(1), bad, row(3)])
     caught.match("row 2")
 
-    j.import_events([row(1), row(2), row(3)])
+    j.store.import_events([row(1), row(2), row(3)])
     assert [each.data for each in j.read()] == [1, 2, 3]
 
 
 def test_recovery_runs_only_the_effects_of_appended_events(j: Journal) -> None:
     sent: list[str] = []
-    j.import_events([row(1)])
+    j.store.import_events([row(1)])
     j.append("ann", 2, op_id="2", metadata=next(j.read()).metadata)
-    j.import_events([row(2), row(3)])
+    j.store.import_events([row(2), row(3)])
     last = j.head()
 
     def intents(event: Committed) -> Iterator[Intent]:
@@ -144,7 +143,7 @@ def test_export_keeps_the_classes_of_events(open_journal: Open) -> None:
     lines = [json.dumps(vars(each)) for each in open_journal().read()]
 
     with journal.open(":memory:", events=Paid | Refunded) as copy:
-        copy.import_events(map(json.loads, lines))
+        copy.store.import_events(map(json.loads, lines))
 
         assert [each.data for each in copy.read()] == [Paid(5), Refunded(5)]
 
@@ -155,7 +154,7 @@ def test_memory_does_not_grow_with_the_number_of_events(j: Journal, count: int, 
     def peak_bytes(numbers: range) -> int:
         tracemalloc.start()
         try:
-            j.import_events(row(number, data="x" * size) for number in numbers)
+            j.store.import_events(row(number, data="x" * size) for number in numbers)
             return tracemalloc.get_traced_memory()[1]
         finally:
             tracemalloc.stop()
@@ -169,10 +168,10 @@ def test_lag_counts_from_the_import(path: Path, clock: Clock, size: int) -> None
     metadata = {"k": "x" * min(size, 16_376)}  # at most 16 KiB of JSON
     with journal.open(path, clock=clock) as j:
         j.save_cursor("mail", 0)
-        j.import_events([row(1, data="x" * size, metadata=metadata)])
+        j.store.import_events([row(1, data="x" * size, metadata=metadata)])
         clock.advance(5 * 10**9)
 
-        (cursor,) = Admin(j).status().cursors
+        (cursor,) = j.admin.status().cursors
 
     assert (cursor.lag_seconds, cursor.is_stuck) == (5, False)
 
@@ -181,9 +180,9 @@ def test_lag_counts_from_the_import(path: Path, clock: Clock, size: int) -> None
 def test_consumer_passes_what_a_read_model_gets(j: Journal, concurrency: int) -> None:
     intents = Stub([])
     projected: list[Committed] = []
-    j.import_events([row(1, data="x" * 100_000)])
+    j.store.import_events([row(1, data="x" * 100_000)])
     j.append("ann", 0, op_id="new")
-    j.import_events([row(2)])
+    j.store.import_events([row(2)])
 
     with j.consumer("mail", intents=intents, start="beginning", concurrency=concurrency):
         j.wait_for_cursor("mail", 3)
@@ -195,10 +194,10 @@ def test_consumer_passes_what_a_read_model_gets(j: Journal, concurrency: int) ->
 
 
 def test_restored_journal_has_no_effect_to_look_up(j: Journal, tmp_path: Path) -> None:
-    j.import_events([row(1)])
-    j.backup(tmp_path / "backup")
+    j.store.import_events([row(1)])
+    j.store.backup(tmp_path / "backup")
 
     with journal.open(tmp_path / "backup") as restored:
-        assert restored.import_events([row(1), row(2)]) == 1
-        assert restored.restored() is not None
+        assert restored.store.import_events([row(1), row(2)]) == 1
+        assert restored.admin.restored() is not None
         assert restored.recover(intents=lambda _: pytest.fail("intents was called")) == int(restored.head())

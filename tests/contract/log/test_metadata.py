@@ -11,7 +11,6 @@ import pytest
 import journal
 from journal import AlreadyCommitted, Committed, IdentityConflictError, Intent, Journal
 from journal._runtime.locations import move
-from journal.admin import Admin
 from tests.support.stubs import RecordingLogger
 
 IDS = {"correlation_id": "request-7", "traceparent": "00-ab-cd-01"}
@@ -39,8 +38,8 @@ def test_each_append_stores_metadata(j: Journal) -> None:
             ]
             assert stored(each) == [METADATA] * 5 + [{}]
             assert set(each.read()) == set(results)
-            assert [entry.fields.get("metadata") for entry in each.log()] == [METADATA] * 5 + [None]
-            assert list(each.verify(deep=True)) == []
+            assert [entry.fields.get("metadata") for entry in each.store.log()] == [METADATA] * 5 + [None]
+            assert list(each.store.verify(deep=True)) == []
 
 
 def test_repeat_returns_the_first_metadata(j: Journal) -> None:
@@ -71,17 +70,17 @@ def test_removal_drops_metadata_and_still_recognizes_a_repeat(
     typed = open_journal(events=Order)
     event = typed.append("a", Order(5), op_id="1", metadata=METADATA)
     if "compact" in removal:
-        typed.compact("a", event.position)
+        typed.store.compact("a", event.position)
     typed.close()
     with journal.open(path) as j:
         if "erase" in removal:
-            Admin(j).erase_stream("a", actor="ann", reason="request")
+            j.admin.erase_stream("a", actor="ann", reason="request")
 
         assert isinstance(j.append("a", {"cents": 5}, op_id="1", metadata=IDS), AlreadyCommitted)
         with pytest.raises(IdentityConflictError):
             j.append("a", {"cents": 6}, op_id="1", metadata=METADATA)
-        assert list(j.verify()) == []
-        j.backup(tmp_path / "backup")
+        assert list(j.store.verify()) == []
+        j.store.backup(tmp_path / "backup")
     assert b"example.org" not in (tmp_path / "backup" / "data.mdb").read_bytes()
 
 
@@ -91,13 +90,13 @@ def test_reindex_restore_and_move_keep_metadata(new_journal_location: Callable[[
     with journal.open(source) as j:
         j.append("a", 1, op_id="1", metadata=METADATA)
         if not source.startswith("postgresql:"):
-            j.reindex()
-        j.backup(tmp_path / "backup")
+            j.store.reindex()
+        j.store.backup(tmp_path / "backup")
     journal.restore(tmp_path / "backup", restored)
     move(source, moved)
     for location in (restored, moved):
         with journal.open(location) as j:
-            assert (stored(j), list(j.verify())) == ([METADATA], [])
+            assert (stored(j), list(j.store.verify())) == ([METADATA], [])
 
 
 @pytest.mark.parametrize("concurrency", [1, 3])

@@ -11,7 +11,6 @@ import journal
 from journal._format.records import OutboxRow
 from journal._log import outbox, outbox_entries
 from journal._storage import OUTBOX, Pending, Row, Write, encode, pack_u64
-from journal.admin import Admin
 from tests.support.cli import json_logger, run
 
 SUM = journal.Reducer(initial=lambda: 0, apply=lambda total, number: total + number, type=int)
@@ -33,18 +32,18 @@ def test_refused_entries_are_kept_until_retried_or_discarded(tmp_path: Path) -> 
     items = [("a", 1), ("a", 1), ("a", 2), ("b", -5), ("c", "text"), ("d", 9)]
     options = {"events": int, "state": SUM, "authorize": lambda _, number, total: total + number >= 0}
     with open_with_entries(tmp_path, *items, **options) as j:
-        assert not Admin(j).discard_outbox(1, actor="ann", reason="obsolete")
+        assert not j.admin.discard_outbox(1, actor="ann", reason="obsolete")
         assert j.drain() == 2
-        assert [(entry.id, str(entry.reason).partition(":")[0]) for entry in Admin(j).outbox()] == [
+        assert [(entry.id, str(entry.reason).partition(":")[0]) for entry in j.admin.outbox()] == [
             (3, "IdentityConflictError"),
             (4, "OperationRefusedError"),
             (5, "TypeMismatchError"),
         ]
-        assert Admin(j).discard_outbox(3, actor="ann", reason="obsolete")
-        assert Admin(j).retry_outbox(4, actor="ann", reason="fixed")
-        assert (j.stats().outbox_waiting, j.stats().outbox_refused) == (1, 1)
+        assert j.admin.discard_outbox(3, actor="ann", reason="obsolete")
+        assert j.admin.retry_outbox(4, actor="ann", reason="fixed")
+        assert (j.store.stats().outbox_waiting, j.store.stats().outbox_refused) == (1, 1)
         assert j.drain() == 1
-        assert [entry.id for entry in Admin(j).outbox()] == [5]
+        assert [entry.id for entry in j.admin.outbox()] == [5]
         assert [one.op_id for one in j.read()] == ["a", "d", "b"]
         assert j.load("s").state == 5
 
@@ -73,13 +72,13 @@ def test_entry_that_a_reducer_refuses_does_not_hold_up_the_others(tmp_path: Path
 
     with open_with_entries(tmp_path, ("a", 1), ("b", -5), ("c", 2), state=journal.Reducer(int, apply, int)) as j:
         assert j.drain() == 2
-        assert [(entry.op_id, entry.reason) for entry in Admin(j).outbox()] == [("b", "Refused: no funds")]
+        assert [(entry.op_id, entry.reason) for entry in j.admin.outbox()] == [("b", "Refused: no funds")]
 
 
 def test_erasure_raises_while_an_entry_of_its_stream_waits(tmp_path: Path) -> None:
     with open_with_entries(tmp_path, ("waiting", "secret")) as j:
         j.append_across([("s", "stored", "secret"), ("other", "stored", "secret")])
-        admin = Admin(j)
+        admin = j.admin
         assert admin.erase_stream("other", actor="eve", reason="asked") == 1
         with pytest.raises(journal.errors.InvalidCompactionError, match="waits in the outbox"):
             admin.erase_stream("s", actor="eve", reason="asked")
@@ -93,7 +92,7 @@ def test_deeply_nested_entry_is_refused_without_being_decoded(tmp_path: Path) ->
         j._handle.group.commit([Pending(Write(rows=[(OUTBOX + pack_u64(1), encode(entry))]))])
 
         assert j.drain() == 1
-        (refused,) = Admin(j).outbox()
+        (refused,) = j.admin.outbox()
 
     assert (refused.op_id, refused.data) == ("deep", None)
     assert "nested deeper" in str(refused.reason)
@@ -103,7 +102,7 @@ def test_recover_drains_every_page_in_order(tmp_path: Path) -> None:
     with open_with_entries(tmp_path, *((str(n), n) for n in range(600))) as j:
         assert j.recover(intents=lambda _: []) == 600
         assert [one.data for one in j.read()] == list(range(600))
-        assert Admin(j).outbox() == []
+        assert j.admin.outbox() == []
 
 
 @pytest.mark.parametrize("after", [0, 1])
@@ -124,14 +123,14 @@ def test_entry_that_another_drainer_took_is_not_appended_after_a_reset(tmp_path:
     def clock() -> int:
         while rivals:
             rivals.pop().drain()
-            j.reset("s")
+            j.store.reset("s")
         return 1
 
     rivals: list[journal.Journal] = []
     with open_with_entries(tmp_path, ("a", 1), clock=clock) as j:
         rivals.append(j)
         assert j.drain() == 0
-        assert j.stats().operations == 1
+        assert j.store.stats().operations == 1
 
 
 def test_entry_whose_id_is_reused_during_a_drain_is_not_lost(tmp_path: Path) -> None:
@@ -154,10 +153,10 @@ def test_malformed_entry_is_reported_and_stays_refused(tmp_path: Path) -> None:
         j._handle.group.commit([Pending(Write(rows=[(OUTBOX + pack_u64(1), b"junk")]))])
         assert len(list(outbox.find_malformed(j._store))) == 1
         assert j.drain() == 1
-        assert Admin(j).retry_outbox(1, actor="ann", reason="fixed")
+        assert j.admin.retry_outbox(1, actor="ann", reason="fixed")
 
         assert j.drain() == 0
-        assert ["malformed" in str(entry.reason) for entry in Admin(j).outbox()] == [True]
+        assert ["malformed" in str(entry.reason) for entry in j.admin.outbox()] == [True]
 
 
 def test_corrupt_entry_is_not_mistaken_for_a_malformed_one() -> None:
@@ -172,4 +171,4 @@ def test_entry_with_forged_metadata_is_refused(tmp_path: Path, metadata: bytes) 
         j._handle.group.commit([Pending(Write(rows=[(OUTBOX + pack_u64(1), encode(entry))]))])
 
         assert j.drain() == 1
-        assert [each.op_id for each in Admin(j).outbox() if each.reason] == ["forged"]
+        assert [each.op_id for each in j.admin.outbox() if each.reason] == ["forged"]

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 import journal
 from journal import Journal, Reducer, StateErasedError
 from journal._log.snapshots import StateLoader
-from journal.admin import Admin
 from journal.errors import CompactedCursorError, InvalidCursorError
 from tests.support.operators import BY
 from tests.support.races import Races
@@ -74,7 +73,7 @@ def test_position_outside_the_log_is_refused(open_journal: Open, before: int) ->
 def test_position_that_a_restore_has_lost_is_refused(tmp_path: Path) -> None:
     with journal.open(tmp_path / "live", state=NUMBERS) as j:
         append(j, 1)
-        j.backup(tmp_path / "backup")
+        j.store.backup(tmp_path / "backup")
         _, lost = append(j, 2, 3)
     journal.restore(tmp_path / "backup", tmp_path / "restored")
 
@@ -88,7 +87,7 @@ def test_position_that_a_restore_has_lost_is_refused(tmp_path: Path) -> None:
 def test_compacted_stream_has_only_the_states_from_its_snapshot_on(open_journal: Open) -> None:
     j = open_journal(state=NUMBERS)
     first, second = append(j, 1, 2)
-    j.compact("s", first)
+    j.store.compact("s", first)
     third, fourth = append(j, 3, 4)
 
     assert [j.load("s", before=each).state for each in (first, third, fourth)] == [[], [1, 2], [1, 2, 3]]
@@ -99,7 +98,7 @@ def test_compacted_stream_has_only_the_states_from_its_snapshot_on(open_journal:
 def test_reset_stream_has_only_the_states_after_the_reset(open_journal: Open) -> None:
     j = open_journal(state=NUMBERS)
     _, second = append(j, 1, 2)
-    j.reset("s")
+    j.store.reset("s")
     third, fourth = append(j, 3, 4)
 
     assert [j.load("s", before=each).state for each in (third, fourth)] == [[], [3]]
@@ -110,7 +109,7 @@ def test_reset_stream_has_only_the_states_after_the_reset(open_journal: Open) ->
 def test_erased_stream_has_no_earlier_state(path: Any) -> None:
     with journal.open(path, state=NUMBERS) as j:
         _, second = append(j, 1, 2)
-        Admin(j).erase_stream("s", **BY)
+        j.admin.erase_stream("s", **BY)
 
         with pytest.raises(StateErasedError):
             j.load("s", before=second)
@@ -119,7 +118,7 @@ def test_erased_stream_has_no_earlier_state(path: Any) -> None:
 def test_concurrent_compaction_is_not_reported_as_corruption(path: Any, races: Races) -> None:
     with journal.open(path, state=NUMBERS) as j:
         _, second = append(j, 1, 2)
-        races.after(StateLoader, "choose_start", lambda: j.compact("s", second))
+        races.after(StateLoader, "choose_start", lambda: j.store.compact("s", second))
 
         with pytest.raises(CompactedCursorError):
             j.load("s", before=second)

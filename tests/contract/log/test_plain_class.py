@@ -186,7 +186,7 @@ def test_upcast_may_be_removed_once_its_events_are_deleted(open_journal: Open) -
     store(open_journal, Deposited(cents=5))
     with open_journal(events=Noted | Withdrawn, upcast=AS_DEPOSIT) as j:
         (old,) = j.read()
-        j.compact(old.stream, old.position)
+        j.store.compact(old.stream, old.position)
 
     open_journal(events=Noted | Withdrawn)
 
@@ -216,7 +216,7 @@ def test_class_that_has_stored_no_event_is_not_refused(open_journal: Open) -> No
 
 def test_search_continues_after_compacted_events(open_journal: Open) -> None:
     with open_journal(events=Deposited) as j:
-        j.compact("ann", j.append("ann", Deposited(cents=5), op_id="1").position)
+        j.store.compact("ann", j.append("ann", Deposited(cents=5), op_id="1").position)
         j.append("bob", Deposited(cents=5), op_id="1")
 
     refusal(open_journal, "read as Withdrawn", events=Noted | Withdrawn)

@@ -142,7 +142,7 @@ def test_head_is_the_last_position_of_any_kind(j: Journal) -> None:
     heads.append(j.head())
     j.save_cursor("c", 3)
     list(j.read())
-    j.stats()
+    j.store.stats()
     heads.append(j.head())
 
     assert heads == [0, 1, 3, 4, 4]
@@ -173,9 +173,9 @@ def test_undecodable_operation_error_has_position(open_journal: Callable[..., Jo
 def test_log_returns_every_record(j: Journal) -> None:
     fill(j)
     j.step("quote", lambda: 1)
-    j.reset("b")
+    j.store.reset("b")
 
-    found = list(j.log())
+    found = list(j.store.log())
 
     assert [entry.position for entry in found] == list(range(1, j.head() + 1))
     assert [entry.kind for entry in found] == [
@@ -189,15 +189,15 @@ def test_log_returns_every_record(j: Journal) -> None:
         "reset",
     ]
     assert [entry.fields["data"] for entry in found if entry.kind == "operation"] == ["a1", "b1", "a2", "a3"]
-    assert list(j.log(after=3, limit=2)) == found[3:5]
+    assert list(j.store.log(after=3, limit=2)) == found[3:5]
     with pytest.raises(InvalidCursorError):
-        next(j.log(after=9))
+        next(j.store.log(after=9))
 
 
 def test_sequence_survives_compaction_and_restarts_after_reset(j: Journal) -> None:
     fill(j)
-    j.compact("a", j.head())
+    j.store.compact("a", j.head())
     assert [j.sequence(name) for name in ("a", "b", "unknown")] == [3, 1, 0]
 
-    j.reset("a")
+    j.store.reset("a")
     assert j.sequence("a") == 0

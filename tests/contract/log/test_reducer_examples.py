@@ -85,7 +85,7 @@ def test_states_equal_those_of_a_plain_fold(name: str, copy: bool, tmp_path: Pat
     assert past_states(appended, reducer) == folded_states(name)
     assert past_states(stored, reducer) == folded_states(name)
     with journal.open(appended, state=reducer) as j:
-        assert list(j.verify(deep=True)) == []
+        assert list(j.store.verify(deep=True)) == []
 
 
 @pytest.mark.parametrize("name", REFUSED)
@@ -97,7 +97,7 @@ def test_reducer_that_needs_copies_is_refused_with_the_field_and_the_fix(name: s
     with pytest.raises(InvalidOperationError, match=message):
         append_with_restarts(tmp_path / "appended", reducer)
     with journal.open(tmp_path / "stored", state=reducer) as j:
-        (finding,) = j.verify(deep=True)
+        (finding,) = j.store.verify(deep=True)
     assert re.search(message, finding.problem)
 
 

@@ -53,7 +53,7 @@ DEBITS: dict[str, Callable[[Journal], object]] = {
     "append_across": lambda j: j.append_across([("bob", "credit", 5), ("ann", "debit", -5)]),
     "execute": lambda j: j.execute(debit, 5, key="debit"),
     "execute and load": lambda j: j.execute(debit_and_load, 5, key="debit"),
-    "import_events": lambda j: j.import_events([row(1, -5)]),
+    "import_events": lambda j: j.store.import_events([row(1, -5)]),
 }
 
 
@@ -76,7 +76,7 @@ def test_new_event_is_refused_but_its_repeat_is_not(open_journal: Open, rule: st
 @pytest.mark.parametrize("rule", RULES)
 def test_import_names_the_refused_row(open_journal: Open, rule: str) -> None:
     with pytest.raises(NoFunds) as raised:
-        open_journal(**RULES[rule]).import_events([row(1, 3), row(2, -5), row(3, 9)])
+        open_journal(**RULES[rule]).store.import_events([row(1, 3), row(2, -5), row(3, 9)])
 
     assert "row 2 of the import" in raised.value.__notes__[0]
 

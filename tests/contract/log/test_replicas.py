@@ -27,11 +27,11 @@ def test_first_operation_binds_the_replica_to_its_actor(j: Journal) -> None:
 
     assert results == list(j.read("doc"))
     assert [result.sequence for result in results] == [1, 2, 3]
-    binding, *others = j.log()
+    binding, *others = j.store.log()
     assert (binding.kind, binding.fields) == ("replica", {"stream": "doc", "replica": "phone", "actor": "ann"})
     assert [entry.kind for entry in others] == ["operation"] * 3
     assert_refused(j)
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
 
 
 def test_other_streams_and_replicas_are_independent(j: Journal) -> None:
@@ -58,13 +58,13 @@ def test_binding_survives_compaction_reset_and_reopening(open_journal: Callable[
     stream, replica = "s" * 255, "r" * 255
     with open_journal() as j:
         j.append(stream, 1, op_id="1", actor="ann", replica=replica)
-        j.compact(stream, j.head())
-        j.reset(stream)
+        j.store.compact(stream, j.head())
+        j.store.reset(stream)
     j = open_journal()
 
     assert_refused(j, stream, replica)
     assert j.append(stream, 1, op_id="1", actor="ann", replica=replica).epoch == 2
-    assert [entry.kind for entry in j.log()].count("replica") == 1
+    assert [entry.kind for entry in j.store.log()].count("replica") == 1
 
 
 @pytest.mark.lmdb
@@ -72,9 +72,9 @@ def test_binding_survives_reindex_vacuum_and_backup(open_journal: Callable[..., 
     j = open_journal()
     j.append("doc", 1, op_id="1", actor="ann", replica="phone")
 
-    j.reindex()
-    j.vacuum()
-    j.backup(tmp_path / "copy")
+    j.store.reindex()
+    j.store.vacuum()
+    j.store.backup(tmp_path / "copy")
 
     assert_refused(j)
     assert_refused(open_journal(tmp_path / "copy"))
@@ -84,7 +84,7 @@ def test_binding_works_in_memory() -> None:
     with journal.open(":memory:") as j:
         assert j.append("doc", 1, op_id="1", actor="ann", replica="phone") == next(j.read())
         assert_refused(j)
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []
 
 
 def test_rejected_operation_binds_nothing(open_journal: Callable[..., Journal]) -> None:
@@ -102,7 +102,7 @@ def test_state_and_snapshot_end_at_the_operation(open_journal: Callable[..., Jou
     with open_journal(state=reducer) as j:
         last = j.append_all("doc", [("1", 1), ("2", 2)], actor="ann", replica="phone")[-1]
         cached = j.load("doc")
-        assert list(j.verify(deep=True)) == []
+        assert list(j.store.verify(deep=True)) == []
 
     assert (cached.state, cached.cursor) == (3, last.position)
     assert open_journal(state=reducer).load("doc") == cached

@@ -12,7 +12,6 @@ import pytest
 import journal
 from journal import Journal
 from journal._storage import PAGE_BYTES_MAX, PAGE_RECORDS
-from journal.admin import Admin
 from journal.errors import CompactedCursorError, InvalidCursorError, InvalidOperationError
 
 Open = Callable[..., Journal]
@@ -80,8 +79,8 @@ def write_history(location: Path, classes: list[Any], rng: random.Random, name: 
             j.append_across([(s, f"{name}{run}-{n}", rng.choice(classes)(cents=n)) for n, s in enumerate(streams)])
             j.step(f"{name}{run}", lambda: 1)
             if run == 2:
-                j.reset("reset")
-                Admin(j).erase_stream(name, actor="ann", reason="requested")
+                j.store.reset("reset")
+                j.admin.erase_stream(name, actor="ann", reason="requested")
 
 
 @pytest.mark.slow
@@ -156,13 +155,17 @@ def test_other_type_is_skipped_but_unknown_type_raises_when_reached(
 
 def test_backward_read_raises_only_on_reaching_compacted_events(j: Journal) -> None:
     j.append_all("s", [(str(n), n) for n in (1, 2, 3, 4)])
-    j.compact("s", 2)
+    j.store.compact("s", 2)
 
     found = j.read("s", backwards=True)
     kept = [next(found), next(found)]
 
     assert [event.data for event in kept] == [4, 3]
-    assert list(j.read("s", backwards=True, limit=2)) == list(j.read("s", backwards=True, after=j.floor("s"))) == kept
+    assert (
+        list(j.read("s", backwards=True, limit=2))
+        == list(j.read("s", backwards=True, after=j.store.floor("s")))
+        == kept
+    )
     with pytest.raises(CompactedCursorError):
         next(found)
 

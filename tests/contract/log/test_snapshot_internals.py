@@ -163,7 +163,7 @@ def test_reset_invalidates_cache_and_snapshot(open_journal: Open) -> None:
     j: Any = open_journal(state=summing(snapshot_every=2))
     put(j, 1, 2, 3)
     old = snapshot_of(j)
-    j.reset("s")
+    j.store.reset("s")
 
     assert j.load("s") == Loaded(Account(), journal.values.Cursor(0), 0)
     save_snapshot(j, old)
@@ -176,15 +176,15 @@ def test_reset_invalidates_cache_and_snapshot(open_journal: Open) -> None:
 def test_deep_verify_detects_snapshot_that_differs_from_replay(open_journal: Open) -> None:
     j: Any = open_journal(state=summing(snapshot_every=2))
     put(j, 1, 2, 3)
-    assert list(j.verify(deep=True)) == []
+    assert list(j.store.verify(deep=True)) == []
     row = snapshot_of(j)
     assert row is not None
     wrong = msgspec.structs.replace(row, state=b'{"balance":1000}')
     save_snapshot(j, wrong)
 
-    found = list(j.verify(deep=True))
+    found = list(j.store.verify(deep=True))
 
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
     assert [(finding.table, finding.position) for finding in found] == [("snapshots", 2)]
 
 
@@ -192,13 +192,13 @@ def test_deep_verify_detects_snapshot_that_differs_from_replay(open_journal: Ope
 def test_deep_verify_detects_compacted_state_at_a_wrong_position(open_journal: Open, later: tuple[int, ...]) -> None:
     j = open_journal(state=summing())
     put(j, 1, 2)
-    j.compact("s", 2)
+    j.store.compact("s", 2)
     row = snapshot_of(j)
     assert row is not None
     save_snapshot(j, msgspec.structs.replace(row, position=5))
     put(j, *later)
 
-    (finding,) = j.verify(deep=True)
+    (finding,) = j.store.verify(deep=True)
 
     assert (finding.table, finding.position) == ("snapshots", 2)
     assert "its snapshot has the position 5" in finding.problem

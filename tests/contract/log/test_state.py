@@ -193,13 +193,13 @@ def test_added_field_rebuilds_state(open_journal: Open) -> None:
     j = open_journal(state=Reducer(CountAndSum, apply, CountAndSum))
 
     assert j.load("s").state == CountAndSum(3, 6)
-    assert list(j.verify(deep=True)) == []
+    assert list(j.store.verify(deep=True)) == []
 
 
 def test_field_added_after_compaction_needs_upgrade(open_journal: Open) -> None:
     j = open_journal(state=sum_reducer("total"))
     put(j, 1, 2)
-    j.compact("s", 2)
+    j.store.compact("s", 2)
     j.close()
     with open_journal(state=sum_reducer("total", "more")) as j, pytest.raises(CorruptRecordError, match="upgrade"):
         j.load("s")
@@ -207,7 +207,7 @@ def test_field_added_after_compaction_needs_upgrade(open_journal: Open) -> None:
     j = open_journal(state=newer)
     assert msgspec.structs.astuple(j.load("s").state) == (3, 0)
     put(j, 3)
-    j.compact("s", 4)
+    j.store.compact("s", 4)
     j.close()
 
     assert msgspec.structs.astuple(open_journal(state=newer).load("s").state) == (6, 3)
@@ -217,7 +217,7 @@ def test_upgrade_applies_once_and_only_to_compacted_streams(open_journal: Open) 
     with open_journal(state=sum_reducer("total", snapshot_every=1)) as j:
         put(j, 1, 2)
         put(j, 1, 2, stream="t")
-        j.compact("s", 2)
+        j.store.compact("s", 2)
     with open_journal(state=sum_reducer("sum", version=2, upgrade=lambda old: {"sum": old["total"] * 100})) as j:
         put(j, 4)
         assert (j.load("s").state.sum, j.load("t").state.sum) == (304, 3)
@@ -231,11 +231,11 @@ def test_upgrade_applies_once_and_only_to_compacted_streams(open_journal: Open) 
 def test_upgrade_within_one_version_never_overwrites_only_snapshot(open_journal: Open) -> None:
     with open_journal(state=sum_reducer("total", "more")) as j:
         put(j, 1, 2)
-        j.compact("s", 2)
+        j.store.compact("s", 2)
     with open_journal(state=sum_reducer("total", snapshot_every=1, upgrade=lambda old: {"total": old["total"]})) as j:
         put(j, 4)
         with pytest.raises(InvalidCompactionError, match="higher version"):
-            j.compact("s", j.head())
+            j.store.compact("s", j.head())
 
     assert msgspec.structs.astuple(open_journal(state=sum_reducer("total", "more")).load("s").state) == (7, 7)
 
@@ -247,10 +247,10 @@ def test_earlier_version_cannot_compact_after_replacing_snapshot(open_journal: O
     put(j, 2)
 
     with pytest.raises(InvalidCompactionError, match="version 2"):
-        j.compact("s", 1)
+        j.store.compact("s", 1)
 
-    assert j.compact("s", 1, past_state=True) == 1
-    assert j.compact("s", 2) == 2
+    assert j.store.compact("s", 1, past_state=True) == 1
+    assert j.store.compact("s", 2) == 2
 
 
 @pytest.mark.parametrize(
@@ -275,7 +275,7 @@ def test_rejection_does_not_quote_the_payload(open_journal: Open, options: dict[
 def test_field_renamed_after_compaction_raises(open_journal: Open) -> None:
     j = open_journal(state=sum_reducer("total"))
     put(j, 1, 2)
-    j.compact("s", 2)
+    j.store.compact("s", 2)
     j.close()
     j = open_journal(state=sum_reducer("sum"))
 
@@ -300,7 +300,7 @@ def test_changed_default_does_not_alter_compacted_state(open_journal: Open) -> N
         j.append("s", old(1), op_id="1")
     with open_journal(events=euros, state=listing(euros)) as j:
         j.append("s", euros(2), op_id="2")
-        j.compact("s", 2)
+        j.store.compact("s", 2)
 
     j = open_journal(events=dollars, state=listing(dollars))
 
@@ -599,10 +599,11 @@ def test_hook_that_calls_the_journal_is_rejected(open_journal: Open, hook: str, 
             "load": lambda: j.load("s"),
             "save_cursor": lambda: j.save_cursor("c", 0),
             "read": lambda: list(j.read()),
-            "verify": lambda: list(j.verify()),
+            "verify": lambda: list(j.store.verify()),
             "effects": lambda: list(j.effects()),
+            "stats": j.store.stats,
         }
-        calls.get(call, getattr(j, call))()
+        (calls.get(call) or getattr(j, call))()
         raise AssertionError(given)
 
     j = open_journal()
@@ -714,6 +715,6 @@ def test_reducer_version_zero_is_valid() -> None:
 def test_deep_verify_needs_no_reducer(open_journal: Open) -> None:
     j: Any = open_journal()
 
-    assert list(j.verify(deep=True)) == []
+    assert list(j.store.verify(deep=True)) == []
     with pytest.raises(TypeError, match="deep"):
-        j.verify(deep=1)
+        j.store.verify(deep=1)

@@ -100,7 +100,7 @@ def test_replay_without_copies_refuses_a_last_state_that_needs_a_copy(open_journ
 def test_results_of_initial_and_upgrade_are_converted_without_copies(open_journal: Open) -> None:
     with open_journal(state=Reducer(list, lambda seen, event: seen | {event}, set[int], copy=False)) as j:
         store(j, 1)
-        j.compact("s", j.head())
+        j.store.compact("s", j.head())
     reducer = Reducer(list, lambda seen, event: seen + (event,), tuple[int, ...], version=2, upgrade=list, copy=False)  # noqa: RUF005 - it needs a tuple
     j = open_journal(state=reducer)
     store(j, 2)
@@ -119,12 +119,12 @@ def test_deep_verify_reports_a_conversion_that_the_replay_missed(open_journal: O
         if earlier != "nothing":
             store(j, 0.5)
         if earlier == "compaction":
-            j.compact("s", j.head())
+            j.store.compact("s", j.head())
     store_unchecked(open_journal, 1, "format")
     j = open_journal(state=reducer)
 
     assert j.load("s").state == "1"  # With copies, it would be "1.0".
-    (finding,) = j.verify(deep=True)
+    (finding,) = j.store.verify(deep=True)
     assert "would read back as 'float'" in finding.problem
 
 
@@ -149,12 +149,12 @@ def test_deep_verify_reports_a_state_that_differs_without_copies(open_journal: O
     j = open_journal(state=reducer)
     store(j, 1)
     if earlier == "compaction":
-        j.compact("s", j.head())
+        j.store.compact("s", j.head())
     store(j, 100)
-    assert list(j.verify(deep=True)) == []
+    assert list(j.store.verify(deep=True)) == []
     store(j, 50)
 
-    (finding,) = j.verify(deep=True)
+    (finding,) = j.store.verify(deep=True)
 
     assert "event '2'" in finding.problem
     assert "Remove copy=False" in finding.problem
@@ -168,7 +168,7 @@ def test_deep_verify_accepts_a_set_whose_copy_has_another_order(open_journal: Op
     j = open_journal(state=Reducer(set, toggle, set[int], copy=False))
     store(j, [*range(9)], [*range(7)], [1])
 
-    assert list(j.verify(deep=True)) == []
+    assert list(j.store.verify(deep=True)) == []
 
 
 def test_state_without_copies_may_have_unset_fields(open_journal: Open) -> None:
@@ -180,7 +180,7 @@ def test_state_without_copies_may_have_unset_fields(open_journal: Open) -> None:
     store(j, "Ann")
 
     assert j.load("s").state == Profile("Ann")
-    assert list(j.verify(deep=True)) == []
+    assert list(j.store.verify(deep=True)) == []
 
 
 def test_deep_verify_reports_content_that_an_unchecked_copy_loses(open_journal: Open) -> None:
@@ -188,7 +188,7 @@ def test_deep_verify_reports_content_that_an_unchecked_copy_loses(open_journal: 
     j = open_journal(state=Reducer(list, lambda numbers, text: [*numbers, float(text)], list[Any]))
 
     assert j.load("s").state == [None, 1.0]
-    (finding,) = j.verify(deep=True)
+    (finding,) = j.store.verify(deep=True)
     assert "is nan" in finding.problem
 
 
@@ -212,5 +212,5 @@ def test_snapshot_stays_valid_when_copy_changes(open_journal: Open) -> None:
     for number, copy in enumerate([True, False, True]):
         with open_journal(state=Reducer(set, lambda seen, event: seen | {event}, set[int], copy=copy)) as j:
             store(j, number)
-            j.compact("s", j.head())
+            j.store.compact("s", j.head())
             assert j.load("s").state == set(range(number + 1))

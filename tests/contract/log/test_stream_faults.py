@@ -71,7 +71,7 @@ def interrupt_compaction(j: Journal, floor: int, through: int) -> None:
 
 
 def payloads(j: Journal) -> list[int]:
-    return [entry.position for entry in j.log() if "data" in entry.fields]
+    return [entry.position for entry in j.store.log() if "data" in entry.fields]
 
 
 def clear_state_cache(j: Journal) -> None:
@@ -85,26 +85,26 @@ def clear_state_cache(j: Journal) -> None:
 @pytest.mark.no_mirror(reason="it damages the data file")
 def test_corrupt_epoch_is_reported(j: Journal, corrupt: Corrupt) -> None:
     put(j, 4, stream="t")
-    j.reset("t")
-    j.compact("s", 1)
+    j.store.reset("t")
+    j.store.compact("s", 1)
     j = corrupt(EPOCHS + b"t", state=summing())
 
     with pytest.raises(CorruptRecordError):
         list(j.read(after=1))
     with pytest.raises(CorruptRecordError):
-        j.floor("t")
-    assert {finding.table for finding in j.verify(deep=True)} == {"epochs"}
+        j.store.floor("t")
+    assert {finding.table for finding in j.store.verify(deep=True)} == {"epochs"}
 
 
 @pytest.mark.lmdb
 @pytest.mark.no_mirror(reason="it damages the data file")
 def test_corrupt_floor_is_reported(j: Journal, corrupt: Corrupt) -> None:
-    j.compact("s", 1)
+    j.store.compact("s", 1)
     j = corrupt(FLOORS)
 
     with pytest.raises(CorruptRecordError):
         j.save_cursor("reader", 0)
-    assert {finding.table for finding in j.verify()} == {"floors"}
+    assert {finding.table for finding in j.store.verify()} == {"floors"}
 
 
 @pytest.mark.lmdb
@@ -119,15 +119,15 @@ def test_streams_raises_if_a_name_is_corrupt(corrupt: Corrupt) -> None:
 @pytest.mark.lmdb
 @pytest.mark.no_mirror(reason="it damages the data file")
 def test_corrupt_operation_of_earlier_epoch_is_reported(j: Journal, corrupt: Corrupt) -> None:
-    j.reset("s")
+    j.store.reset("s")
     put(j, 4)
     j = corrupt(log_key(2))
 
     with pytest.raises(CorruptRecordError):
         list(j.read())
     with pytest.raises(CorruptRecordError):
-        j.compact("s", 4)
-    assert [entry.position for entry in j.log() if entry.kind == "corrupt"] == [2]
+        j.store.compact("s", 4)
+    assert [entry.position for entry in j.store.log() if entry.kind == "corrupt"] == [2]
 
 
 @pytest.mark.parametrize("payload", [b"", b"{"])
@@ -136,7 +136,7 @@ def test_missing_or_malformed_payload_is_corrupt(j: Journal, payload: bytes) -> 
 
     with pytest.raises(CorruptRecordError):
         list(j.read())
-    assert ("snapshots", 2) in [(finding.table, finding.position) for finding in j.verify(deep=True)]
+    assert ("snapshots", 2) in [(finding.table, finding.position) for finding in j.store.verify(deep=True)]
 
 
 def test_load_raises_if_stream_index_is_ahead_of_log(j: Journal) -> None:
@@ -155,9 +155,9 @@ def test_corrupt_effects_are_not_pruned(j: Journal, corrupt: Corrupt) -> None:
     j = corrupt(log_key(4))
 
     with pytest.raises(CorruptRecordError):
-        j.prune_effects(settled_before=FUTURE)
+        j.store.prune_effects(settled_before=FUTURE)
     with pytest.raises(CorruptRecordError) as caught:
-        j.history("bad intent")
+        j.store.history("bad intent")
     assert (caught.value.key, caught.value.position) == ("bad intent", 4)
 
 
@@ -170,10 +170,10 @@ def test_corrupt_open_effect_blocks_compaction(j: Journal, corrupt: Corrupt, key
     j = corrupt(log_key(5))
 
     with pytest.raises(error) as caught:
-        j.compact("s", 2)
+        j.store.compact("s", 2)
 
     assert caught.value.key == key
-    assert j.compact("s", 2, past_effects=[key]) == 2
+    assert j.store.compact("s", 2, past_effects=[key]) == 2
 
 
 # Interrupted and concurrent calls
@@ -182,16 +182,16 @@ def test_corrupt_open_effect_blocks_compaction(j: Journal, corrupt: Corrupt, key
 def test_interrupted_compaction_is_completed_by_the_next(j: Journal) -> None:
     interrupt_compaction(j, floor=2, through=2)
 
-    j.compact("other", 0)
+    j.store.compact("other", 0)
 
-    assert (payloads(j), list(j.verify())) == ([3], [])
+    assert (payloads(j), list(j.store.verify())) == ([3], [])
 
 
 def test_pending_deletion_never_passes_the_floor(j: Journal) -> None:
     interrupt_compaction(j, floor=2, through=3)
 
     with pytest.raises(CorruptRecordError, match="above the floor"):
-        j.compact("s", 2)
+        j.store.compact("s", 2)
     assert payloads(j) == [1, 2, 3]
 
 
@@ -204,47 +204,47 @@ def test_pending_deletion_in_corrupt_stream_stops_compaction(j: Journal, corrupt
     j = corrupt(RANGES, state=summing())
 
     with pytest.raises(CorruptRecordError):
-        j.compact("u", 5)
+        j.store.compact("u", 5)
     assert payloads(j) == [1, 2, 3, 4, 5]
 
 
 def test_compaction_can_be_overtaken_by_another(j: Journal) -> None:
-    before_call(j, "read_operations", lambda: j.compact("s", 3))
+    before_call(j, "read_operations", lambda: j.store.compact("s", 3))
 
-    assert j.compact("s", 1) == 3
-    assert (payloads(j), list(j.verify())) == ([], [])
+    assert j.store.compact("s", 1) == 3
+    assert (payloads(j), list(j.store.verify())) == ([], [])
 
 
-@pytest.mark.parametrize("action, balance", [(lambda j: j.compact("s", 3), 6), (lambda j: j.reset("s"), 0)])
+@pytest.mark.parametrize("action, balance", [(lambda j: j.store.compact("s", 3), 6), (lambda j: j.store.reset("s"), 0)])
 def test_load_restarts_if_operations_are_dropped_concurrently(
     j: Journal, action: Any, balance: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("journal._log.snapshots._AHEAD_RECORDS", 0)  # so that PostgreSQL needs a second read
     clear_state_cache(j)
-    before_call(j, "read_operations", lambda: (action(j), j.compact("s", 3)))
+    before_call(j, "read_operations", lambda: (action(j), j.store.compact("s", 3)))
 
     assert j.load("s").state.balance == balance
 
 
 def test_history_of_concurrently_pruned_effect_is_not_corrupt(j: Journal) -> None:
     accept(j, "k")
-    before_call(j, "read_log", lambda: j.prune_effects(settled_before=FUTURE))
+    before_call(j, "read_log", lambda: j.store.prune_effects(settled_before=FUTURE))
 
     with pytest.raises(EffectPrunedError):
-        j.history("k")
+        j.store.history("k")
 
 
 def test_history_of_concurrently_pruned_cleared_key_is_empty(j: Journal) -> None:
     accept(j, "k")
     j.clear_effect("k", reason="send again")
-    before_call(j, "read_log", lambda: j.prune_effects(settled_before=FUTURE))
+    before_call(j, "read_log", lambda: j.store.prune_effects(settled_before=FUTURE))
 
-    assert j.history("k") == []
+    assert j.store.history("k") == []
 
 
 def test_read_raises_if_stream_is_compacted_after_the_call(j: Journal) -> None:
     reading = j.read()
-    j.compact("s", 2)
+    j.store.compact("s", 2)
 
     with pytest.raises(CompactedCursorError):
         next(reading)
@@ -258,7 +258,7 @@ def test_effect_that_changes_during_pruning_is_kept(j: Journal) -> None:
 
     accept(j, "k")
 
-    assert j.prune_effects(settled_before=FUTURE, keep=keep) == 0
+    assert j.store.prune_effects(settled_before=FUTURE, keep=keep) == 0
     assert [record.proof for record in j.effects()] == ["second"]
 
 
@@ -274,7 +274,7 @@ def test_unfinished_lists_effect_that_is_retried_concurrently(j: Journal) -> Non
 
 @pytest.mark.parametrize(
     "call",
-    [lambda j: j.compact("s", 3), lambda j: j.prune_effects(settled_before=FUTURE)],
+    [lambda j: j.store.compact("s", 3), lambda j: j.store.prune_effects(settled_before=FUTURE)],
     ids=["compact", "prune"],
 )
 def test_cleanup_raises_if_smallest_transaction_does_not_fit(j: Journal, call: Any) -> None:
@@ -287,17 +287,17 @@ def test_cleanup_raises_if_smallest_transaction_does_not_fit(j: Journal, call: A
 
     assert attempts.count > 2
     assert call(j) > 0
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
 
 
 def test_pruning_splits_transactions_by_number_of_events(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pruning, "PRUNE_EVENTS_MAX", 2)
     for key in "abc":
         accept(j, key)
-    before = j.stats().commits
+    before = j.store.stats().commits
 
-    assert j.prune_effects(settled_before=FUTURE) == 3
-    assert j.stats().commits >= before + 3
+    assert j.store.prune_effects(settled_before=FUTURE) == 3
+    assert j.store.stats().commits >= before + 3
 
 
 def test_append_catches_up_from_distant_cached_state(j: Journal) -> None:
@@ -326,7 +326,7 @@ def test_evicted_epoch_is_read_again(j: Journal, monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr("journal._log.hooks.EPOCHS_CACHED_MAX", 1)
     put(j, 1, stream="t")
     for stream in "st":
-        j.reset(stream)
+        j.store.reset(stream)
 
     results = [j.append(stream, {"n": 1}, op_id="1") for stream in "sts"]
 

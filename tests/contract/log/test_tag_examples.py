@@ -56,7 +56,7 @@ def test_rule_holds_with_eight_threads(j: Journal, example: Example, monkeypatch
 
     compete(j, example, ROUNDS)
 
-    assert list(j.verify(deep=True)) == []
+    assert list(j.store.verify(deep=True)) == []
 
 
 @pytest.mark.slow(nightly=True)

@@ -11,7 +11,6 @@ from journal import Journal, Tag, Transaction
 from journal._format.tables import TAG_COMPLETE, TAG_MARKS, tag_value_key
 from journal._runtime.group_commit import GroupCommit
 from journal._storage import pack_u64, scan_all
-from journal.admin import Admin
 from journal.errors import CompactedCursorError, InvalidCompactionError, JournalBusyError, JournalFullError
 from tests.support import lmdb_files, rows
 from tests.support.operators import BY
@@ -59,7 +58,7 @@ def claim(tx: Transaction, stream: str) -> None:
 
 
 def problems(j: Journal) -> list[tuple[int | None, str]]:
-    return [(finding.position, finding.problem) for finding in j.verify(deep=True) if finding.table == "tags"]
+    return [(finding.position, finding.problem) for finding in j.store.verify(deep=True) if finding.table == "tags"]
 
 
 @pytest.mark.parametrize("is_built", [False, True])
@@ -70,9 +69,9 @@ def test_read_leaves_out_erased_and_reset_events(release: Open, is_built: bool) 
     for stream in ("erased", "reset", "kept"):
         register(j, stream)
 
-    Admin(Journal(j._handle)).erase_stream("erased", **BY)
-    j.reset("reset")
-    j.compact("reset", j.head())  # No tag needs the events of an earlier epoch.
+    j.admin.erase_stream("erased", **BY)
+    j.store.reset("reset")
+    j.store.compact("reset", j.head())  # No tag needs the events of an earlier epoch.
 
     assert owners(j, limit=1) == owners(j) == ["kept"]
     assert problems(j) == []
@@ -86,7 +85,7 @@ def test_read_leaves_out_events_under_past_compacted(release: Open, is_built: bo
     position = register(j, "user-1")
     register(j, "user-2")
 
-    j.compact("user-1", position)
+    j.store.compact("user-1", position)
 
     assert owners(j, by_recent_name, limit=1) == ["user-2"]
     assert problems(j) == []
@@ -98,7 +97,7 @@ def test_compacted_event_outside_past_compacted_raises(release: Open, index: str
     position = register(j, "user-1")
     if index == "built":
         owners(j)
-    j.compact("user-1", position, past_tags=["username"])
+    j.store.compact("user-1", position, past_tags=["username"])
     if index == "built with past_compacted":
         owners(release(by_recent_name), by_recent_name)
         register(release(), "user-2", "bob")  # Falling behind must not hide what the build has left out.
@@ -122,12 +121,12 @@ def test_handle_without_tags_cannot_compact_what_an_unread_tag_needs(release: Op
     position = register(j, "staff")
 
     with pytest.raises(InvalidCompactionError, match=r"past_compacted=, or pass past_tags=\['username'\]") as raised:
-        j.compact("staff", position, past_state=True, past_tags=["other"])
+        j.store.compact("staff", position, past_state=True, past_tags=["other"])
 
     assert raised.value.tag == "username"
-    assert j.floor("staff") == 0
-    assert j.compact("user-1", position) == position
-    assert j.compact("staff", position, past_tags=["username"]) == position
+    assert j.store.floor("staff") == 0
+    assert j.store.compact("user-1", position) == position
+    assert j.store.compact("staff", position, past_tags=["username"]) == position
 
 
 def test_compact_follows_the_last_writable_release(release: Open) -> None:
@@ -135,17 +134,17 @@ def test_compact_follows_the_last_writable_release(release: Open) -> None:
 
     release(by_recent_name, readonly=True)
     with pytest.raises(InvalidCompactionError):
-        release().compact("user-1", position)
+        release().store.compact("user-1", position)
 
     release(by_recent_name)
-    assert release().compact("user-1", position) == position
+    assert release().store.compact("user-1", position) == position
 
 
 def test_past_tags_must_be_a_collection_of_names(j: Journal) -> None:
     with pytest.raises(TypeError, match="past_tags"):
-        j.compact("s", 0, past_tags="username")
+        j.store.compact("s", 0, past_tags="username")
     with pytest.raises(TypeError, match="past_tags must be a str, not Tag"):
-        j.compact("s", 0, past_tags=[by_name])  # type: ignore[list-item]  # the mistake
+        j.store.compact("s", 0, past_tags=[by_name])  # type: ignore[list-item]  # the mistake
 
 
 @pytest.mark.lmdb
@@ -153,16 +152,16 @@ def test_reindex_keeps_the_protection_from_compact(release: Open) -> None:
     position = register(release(by_name), "user-1")
     j = release()
 
-    j.reindex()
+    j.store.reindex()
 
     with pytest.raises(InvalidCompactionError):
-        j.compact("user-1", position)
+        j.store.compact("user-1", position)
 
 
 def test_opening_with_unchanged_tags_commits_nothing(release: Open) -> None:
     release(by_name)
 
-    assert release(by_name).stats().commits == 0
+    assert release(by_name).store.stats().commits == 0
 
 
 @pytest.mark.lmdb
@@ -179,7 +178,7 @@ def test_tags_are_recorded_in_a_full_journal(release: Open) -> None:
 
     assert logger.named("tags_not_recorded") == []
     with pytest.raises(InvalidCompactionError):
-        release().compact("user-1", position)
+        release().store.compact("user-1", position)
 
 
 def time_out(*_: object) -> None:
@@ -195,9 +194,9 @@ def test_busy_journal_opens_and_records_the_tags_later(release: Open, monkeypatc
 
     assert len(logger.named("tags_not_recorded")) == 1
     with pytest.raises(InvalidCompactionError):
-        j.compact("user-1", position)
+        j.store.compact("user-1", position)
     with pytest.raises(InvalidCompactionError):
-        release().compact("user-1", position)
+        release().store.compact("user-1", position)
 
 
 @pytest.mark.lmdb
@@ -209,10 +208,10 @@ def test_idle_handle_records_the_tags_that_a_busy_journal_did_not(
         patch.setattr(GroupCommit, "commit_one", time_out)
         j = release(by_name)
 
-    wait_until(lambda: j.stats().commits == 1)
+    wait_until(lambda: j.store.stats().commits == 1)
 
     with pytest.raises(InvalidCompactionError):
-        release().compact("user-1", position)
+        release().store.compact("user-1", position)
 
 
 def test_verify_accepts_new_and_behind_tags_without_building_them(release: Open) -> None:
@@ -300,5 +299,5 @@ def test_corrupt_row_is_reported_and_reindex_repairs_it(release: Open, path: Any
     j = release(by_name)
 
     assert problems(j) != []
-    j.reindex()
+    j.store.reindex()
     assert (owners(j), problems(j)) == (["user-1"], [])

@@ -64,9 +64,9 @@ def test_limit_counts_the_values_of_all_events_beyond_the_first_of_each(open_jou
 def test_import_divides_its_batches_and_stops_only_at_an_event_that_is_too_large(open_journal: Open) -> None:
     j = open_journal(**SERVICE)
 
-    assert j.import_events(rows([9, 8, 7])) == 3
+    assert j.store.import_events(rows([9, 8, 7])) == 3
     with pytest.raises(InvalidOperationError, match="row 5 of the import"):
-        j.import_events(rows([9, 8, 7, 6, 12]))
+        j.store.import_events(rows([9, 8, 7, 6, 12]))
 
     assert sizes_with(j, 0) == [9, 8, 7, 6]
 
@@ -74,17 +74,17 @@ def test_import_divides_its_batches_and_stops_only_at_an_event_that_is_too_large
 def test_build_limits_its_commits_even_within_one_event(open_journal: Open) -> None:
     sizes = [6, 4, 7, 25, 1]
     with open_journal(events=Issued) as old:
-        old.import_events(rows(sizes))
+        old.store.import_events(rows(sizes))
     with open_journal(**SERVICE, readonly=True) as scanning:
         assert sizes_with(scanning, 0) == sizes
     j = open_journal(**SERVICE)
-    before = j.stats().commits
+    before = j.store.stats().commits
 
     for code in range(25):
         assert sizes_with(j, code) == [size for size in sizes if code < size]
 
-    assert j.stats().commits - before == 7  # One requires the tag. The others add 10, 7, 10, 10, 5 and 1 rows.
-    assert list(j.verify(deep=True)) == []
+    assert j.store.stats().commits - before == 7  # One requires the tag. The others add 10, 7, 10, 10, 5 and 1 rows.
+    assert list(j.store.verify(deep=True)) == []
     assert j.append("codes", Issued(25), op_id="3").repeated
 
 
@@ -96,11 +96,11 @@ def test_reindex_between_the_commits_for_one_event_loses_no_value(path: Any, mon
         monkeypatch.setattr(marks.Backfill, "split", split)
         first, *others = split(backfill, size)
         yield first
-        BackgroundCall(j.reindex).result()
+        BackgroundCall(j.store.reindex).result()
         yield from others
 
     with journal.open(path, events=Issued) as old:
-        old.import_events(rows([25]))
+        old.store.import_events(rows([25]))
     monkeypatch.setattr(marks.Backfill, "split", split_around_reindex)
 
     with journal.open(path, **SERVICE) as j:

@@ -106,7 +106,7 @@ def test_name_that_a_live_release_stores_in_any_way_is_taken(open_journal: Open,
         other.store(method.upper(), method)
         check_taken(j, method)
 
-    assert list(j.verify(deep=True)) == []
+    assert list(j.store.verify(deep=True)) == []
 
 
 @pytest.mark.slow

@@ -155,7 +155,7 @@ class TestAppends:
         j.append("posts", event, op_id="replica", replica="phone")
         j.append_all("posts", [("append", event), ("viewed", Viewed(["a"])), ("all", event)])
         j.append_across([("other", "viewed", Viewed(["a"])), ("posts", "across", event)])
-        j.import_events([{"stream": "posts", "op_id": "import", "at": 10**18, "data": event}])
+        j.store.import_events([{"stream": "posts", "op_id": "import", "at": 10**18, "data": event}])
         j.execute(add_post, "a", key="command")
 
         found = [each.op_id for each in j.read(by_topic("a"))]
@@ -212,7 +212,7 @@ class TestReads:
         stored = [post(j, "a") for _ in range(5)]
         events = j.read(by_topic("a"))
         first = next(events)
-        j.reindex()
+        j.store.reindex()
         assert [each.position for each in (first, *events)] == stored
 
 
@@ -307,7 +307,7 @@ class TestBuilds:
             stored = [post(j, "a") for _ in range(5)]
         j = open_posts()
         # The rows of the first page are dropped while the second page is being read.
-        races.after(marks, "add_rows", lambda: races.after(building, "_next_backfill", j.reindex))
+        races.after(marks, "add_rows", lambda: races.after(building, "_next_backfill", j.store.reindex))
         assert positions(j, "a") == stored
 
     def test_build_ends_and_blocks_no_writer_while_events_arrive_faster(self, open_posts: Open, path: Any) -> None:
@@ -401,7 +401,7 @@ class TestCommands:
 
     def test_reset_runs_it_again(self, j: Journal) -> None:
         post(j, "a")
-        interruption.action = lambda: j.reset("posts")
+        interruption.action = lambda: j.store.reset("posts")
         assert run_count(j) == 0
 
     def test_other_values_and_classes_do_not_run_it_again(self, j: Journal) -> None:

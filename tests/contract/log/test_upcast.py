@@ -187,7 +187,7 @@ class Wider(msgspec.Struct, tag="opened"):
 def test_resend_with_added_default_field_is_repeated_after_compaction(open_journal: Open) -> None:
     write(open_journal, Opened("a"), events=Opened)
     j = open_journal(events=Wider)
-    j.compact("s", 1)
+    j.store.compact("s", 1)
 
     assert j.append("s", Wider("a"), op_id="1") == AlreadyCommitted("s", 1, 1, "1", "")
     for other in (Wider("a", 1), Wider("b")):

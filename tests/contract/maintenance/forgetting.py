@@ -16,8 +16,8 @@ def catch_up(j: Journal) -> None:
 
 
 def forget(j: Journal, prefix: str = "mail/", **options: Any) -> ForgottenEvents:
-    result = j.forget_events(prefix, older_than=PERIOD, **options)
-    assert list(j.verify()) == []
+    result = j.store.forget_events(prefix, older_than=PERIOD, **options)
+    assert list(j.store.verify()) == []
     return result
 
 

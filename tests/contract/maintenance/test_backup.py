@@ -37,12 +37,12 @@ Copier = Callable[[Journal, Path], Cursor]
 
 
 def by_backup(j: Journal, destination: Path) -> Cursor:
-    return j.backup(destination)
+    return j.store.backup(destination)
 
 
 def by_restore(j: Journal, destination: Path) -> Cursor:
     backup = destination.with_name("backup")
-    j.backup(backup)
+    j.store.backup(backup)
     head = journal.restore(backup, destination)
     shutil.rmtree(backup)
     return head
@@ -66,7 +66,7 @@ def test_backup_contains_records_through_returned_head(j: Journal, open_journal:
     accept(j, "k")
     j.save_cursor("c", 1)
 
-    head = j.backup(str(destination))
+    head = j.store.backup(str(destination))
     append(j, "b")
 
     assert isinstance(head, Cursor)
@@ -74,19 +74,19 @@ def test_backup_contains_records_through_returned_head(j: Journal, open_journal:
     restored_journal = open_journal(destination, readonly=True)
     assert [c.data for c in restored_journal.read()] == ["a"]
     assert (restored_journal.head(), restored_journal.cursor("c"), restored_journal.journal_id) == (3, 1, j.journal_id)
-    assert list(restored_journal.verify()) == []
+    assert list(restored_journal.store.verify()) == []
 
 
 def test_only_backup_is_marked_restored(j: Journal, open_journal: Open, destination: Path, clock: Clock) -> None:
     append(j, "a")
-    j.backup(destination)
+    j.store.backup(destination)
 
-    info = open_journal(destination, readonly=True).restored()
+    info = open_journal(destination, readonly=True).admin.restored()
 
     assert info is not None
     assert (info.head, info.at, info.confirmed_at) == (1, START, None)
     assert len(info.restore_id) == 32
-    assert j.restored() is None
+    assert j.admin.restored() is None
 
 
 def test_backup_does_not_wait_for_running_effect(j: Journal, destination: Path) -> None:
@@ -95,7 +95,7 @@ def test_backup_does_not_wait_for_running_effect(j: Journal, destination: Path) 
     running.start()
     blocker.wait_until_entered()
 
-    assert j.backup(destination) == 1
+    assert j.store.backup(destination) == 1
 
     blocker.open()
     running.join()
@@ -115,7 +115,7 @@ def test_backup_during_concurrent_writes_is_consistent(
         peer.expect("opened")
     heads = []
     for number in range(5):
-        heads.append(j.backup(tmp_path / f"{number}"))
+        heads.append(j.store.backup(tmp_path / f"{number}"))
         j._wait(heads[-1])
     for peer in peers:
         peer.kill()
@@ -124,7 +124,7 @@ def test_backup_during_concurrent_writes_is_consistent(
     for number, head in enumerate(heads):
         restored_journal = open_journal(tmp_path / f"{number}", readonly=True)
         assert restored_journal.head() == head
-        assert list(restored_journal.verify()) == []
+        assert list(restored_journal.store.verify()) == []
 
 
 @pytest.mark.parametrize("name", ["", "inside"])
@@ -132,23 +132,29 @@ def test_backup_into_the_journal_itself_is_rejected(j: Journal, path: Path, name
     before = sorted(path.iterdir())
 
     with pytest.raises(ValueError):
-        j.backup(path / name)
+        j.store.backup(path / name)
     assert sorted(path.iterdir()) == before
 
 
 def test_backup_rejects_existing_target_or_missing_parent(j: Journal, destination: Path) -> None:
-    j.backup(destination)
+    j.store.backup(destination)
 
     with pytest.raises(FileExistsError):
-        j.backup(destination)
+        j.store.backup(destination)
     with pytest.raises(FileNotFoundError):
-        j.backup(destination.with_name("nowhere") / "copy")
+        j.store.backup(destination.with_name("nowhere") / "copy")
 
 
 def test_maintenance_methods_raise_after_close(j: Journal, destination: Path) -> None:
     j.close()
 
-    for call in (lambda: j.backup(destination), j.restored, j.confirm_restored, j.vacuum, j.reindex):
+    for call in (
+        lambda: j.store.backup(destination),
+        j.admin.restored,
+        j.confirm_restored,
+        j.store.vacuum,
+        j.store.reindex,
+    ):
         with pytest.raises(JournalClosedError):
             call()
     assert not destination.exists()
@@ -159,11 +165,11 @@ def test_maintenance_methods_raise_after_close(j: Journal, destination: Path) ->
 
 def test_each_restore_gets_a_new_id(j: Journal, open_journal: Open, tmp_path: Path) -> None:
     append(j, "a")
-    j.backup(tmp_path / "backup")
+    j.store.backup(tmp_path / "backup")
 
     heads = [journal.restore(tmp_path / "backup", tmp_path / name, clock=lambda: 7) for name in ("one", "two")]
 
-    info = [open_journal(tmp_path / name).restored() for name in ("backup", "one", "two")]
+    info = [open_journal(tmp_path / name).admin.restored() for name in ("backup", "one", "two")]
     assert heads == [1, 1]
     assert all(isinstance(head, Cursor) for head in heads)
     assert len({one.restore_id for one in info if one is not None}) == 3
@@ -293,7 +299,7 @@ def test_run_effect_is_rejected_until_the_copy_is_confirmed(
 
 def test_pruned_effect_stays_pruned_in_copy(j: Journal, open_journal: Open, destination: Path, copy: Copier) -> None:
     j.run_effect("k", lambda: 1)
-    j.prune_effects(settled_before=2**62)
+    j.store.prune_effects(settled_before=2**62)
     copy(j, destination)
     restored_journal = open_journal(destination)
 
@@ -338,7 +344,7 @@ def test_recovery_of_unconfirmed_copy_accepts_and_runs_no_new_effect(
 ) -> None:
     for number in range(4):
         append(j, f"{number}")
-    j.backup(destination)
+    j.store.backup(destination)
     for number in range(2):
         provider.deliver(("mail", number))
     restored_journal = open_journal(destination)
@@ -384,7 +390,7 @@ def test_recovery_after_confirmation_looks_up_effects_of_earlier_operations(
 
     append(j, "unsent")
     append(j, "sent")
-    j.backup(destination)
+    j.store.backup(destination)
     provider.deliver("sent")
     restored_journal = open_journal(destination)
     append(restored_journal, "appended again")
@@ -413,7 +419,7 @@ def test_open_effect_is_not_repeated_within_the_grace_period_after_a_restore(
     with pytest.raises(EffectUnresolvedError):
         j.effect("k", **options)
     clock.advance(1_000 * 10**9)
-    j.backup(destination)  # The original may now send it again, and that request may arrive late.
+    j.store.backup(destination)  # The original may now send it again, and that request may arrive late.
     restored_journal = open_journal(destination)
     restored_journal.confirm_restored(without_logs=True)
 
@@ -432,7 +438,7 @@ def test_cursor_from_before_a_restore_skips_no_operation(
     def intents(committed: Any) -> list[Intent]:
         return [Intent(committed.op_id, lambda: provider.deliver(committed.op_id))]
 
-    j.backup(destination)
+    j.store.backup(destination)
     append(j, "lost")
     append(j, "also lost")
     cursor = j.recover(intents=intents)
@@ -451,11 +457,11 @@ def test_cursor_from_before_a_restore_skips_no_operation(
 def test_compaction_after_a_restore_does_not_move_a_cursor_past_an_operation(
     j: Journal, open_journal: Open, destination: Path
 ) -> None:
-    j.backup(destination)
+    j.store.backup(destination)
     restored_journal = open_journal(destination)
     for number, stream in enumerate(["noise", "mails", "noise"]):
         restored_journal.append(stream, {}, op_id=str(number))
-    restored_journal.compact("noise", restored_journal.head())
+    restored_journal.store.compact("noise", restored_journal.head())
 
     with pytest.raises(CompactedCursorError):
         restored_journal.recover(1, intents=lambda _: [])
@@ -469,22 +475,22 @@ def test_confirmation_is_durable_and_idempotent(
     at = clock.advance()
 
     restored_journal.confirm_restored(without_logs=True, look_up_for=0)
-    info = restored_journal.restored()
+    info = restored_journal.admin.restored()
     clock.advance()
     restored_journal.confirm_restored()
 
     assert info is not None
     assert info.confirmed_at == at
-    assert restored_journal.restored() == info
+    assert restored_journal.admin.restored() == info
     assert accept(restored_journal, "a") == Accepted("proof", "run")
     restored_journal.close()
     again = open_journal(destination)
-    assert again.restored() == info
+    assert again.admin.restored() == info
     assert again.run_effect("b", lambda: 1) == 1
 
 
 def test_first_confirmation_is_refused_if_no_log_matches(j: Journal, open_journal: Open, destination: Path) -> None:
-    j.backup(destination)
+    j.store.backup(destination)
     restored_journal = open_journal(destination)
 
     with pytest.raises(ValueError, match="without_logs=True"):
@@ -498,12 +504,12 @@ def test_first_confirmation_is_refused_if_no_log_matches(j: Journal, open_journa
 
 def test_confirming_original_journal_writes_nothing(j: Journal, open_journal: Open) -> None:
     append(j, "a")
-    commits = j.stats().commits
+    commits = j.store.stats().commits
 
     j.confirm_restored()
 
-    assert j.stats().commits == commits
-    assert j.restored() is None
+    assert j.store.stats().commits == commits
+    assert j.admin.restored() is None
     j.close()
     reader = open_journal(readonly=True)
     reader.confirm_restored()
@@ -532,13 +538,13 @@ def test_confirmation_applies_to_already_open_handles(
 
 
 def test_backup_of_confirmed_copy_is_unconfirmed(j: Journal, open_journal: Open, tmp_path: Path) -> None:
-    j.backup(tmp_path / "one")
+    j.store.backup(tmp_path / "one")
     one = open_journal(tmp_path / "one")
     one.confirm_restored(without_logs=True)
     append(one, "a")
 
-    one.backup(tmp_path / "two")
+    one.store.backup(tmp_path / "two")
 
-    info = open_journal(tmp_path / "two").restored()
+    info = open_journal(tmp_path / "two").admin.restored()
     assert isinstance(info, Restored)
     assert (info.head, info.confirmed_at) == (one.head(), None)

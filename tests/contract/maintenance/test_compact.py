@@ -51,7 +51,7 @@ def positions(j: Journal, stream: str | None = None, after: int = 0) -> list[int
 
 
 def assert_verifies(j: Journal) -> None:
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
 
 
 # Compaction
@@ -60,10 +60,10 @@ def assert_verifies(j: Journal) -> None:
 def test_compact_drops_operations_through_position(j: Journal) -> None:
     fill(j)
 
-    floor = j.compact("s", 3)
+    floor = j.store.compact("s", 3)
 
-    assert (floor, j.floor("s"), j.floor()) == (3, 3, 3)
-    assert {type(floor), type(j.floor("s")), type(j.floor())} == {Cursor}
+    assert (floor, j.store.floor("s"), j.store.floor()) == (3, 3, 3)
+    assert {type(floor), type(j.store.floor("s")), type(j.store.floor())} == {Cursor}
     assert positions(j, "s", after=3) == positions(j, after=3) == [4, 5]
     assert [c.data for c in j.read("s", after=4)] == [{"n": 5}]
     assert_verifies(j)
@@ -72,12 +72,12 @@ def test_compact_drops_operations_through_position(j: Journal) -> None:
 def test_compact_writes_record_only_if_floor_advances(j: Journal) -> None:
     fill(j)
 
-    assert j.compact("s", 3) == 3
+    assert j.store.compact("s", 3) == 3
     assert j.head() == 6
-    assert [j.compact("s", through) for through in (1, 2, 3)] == [3, 3, 3]
+    assert [j.store.compact("s", through) for through in (1, 2, 3)] == [3, 3, 3]
     assert j.head() == 6
-    assert j.compact("s", 5) == 5
-    assert j.compact("s", int(j.head())) == 5
+    assert j.store.compact("s", 5) == 5
+    assert j.store.compact("s", int(j.head())) == 5
     assert j.head() == 7
 
 
@@ -85,7 +85,7 @@ def test_compact_writes_record_only_if_floor_advances(j: Journal) -> None:
 @pytest.mark.parametrize("stream", ["s", None])
 def test_reading_below_the_floor_is_rejected(j: Journal, stream: str | None, after: int) -> None:
     fill(j)
-    j.compact("s", 3)
+    j.store.compact("s", 3)
 
     with pytest.raises(CompactedCursorError) as read:
         next(j.read(stream, after=after))
@@ -100,7 +100,7 @@ def test_reading_below_the_floor_is_rejected(j: Journal, stream: str | None, aft
 
 def test_out_of_range_cursor_is_checked_before_floor(j: Journal) -> None:
     fill(j)
-    j.compact("s", 3)
+    j.store.compact("s", 3)
 
     for after in (-1, 7):
         with pytest.raises(InvalidCursorError):
@@ -112,9 +112,9 @@ def test_out_of_range_cursor_is_checked_before_floor(j: Journal) -> None:
 def test_compact_does_not_affect_other_streams(j: Journal) -> None:
     fill(j, 2, "a")
     fill(j, 2, "b")
-    j.compact("b", 3)
+    j.store.compact("b", 3)
 
-    assert (j.floor("a"), j.floor("b"), j.floor("unknown"), j.floor()) == (0, 3, 0, 3)
+    assert (j.store.floor("a"), j.store.floor("b"), j.store.floor("unknown"), j.store.floor()) == (0, 3, 0, 3)
     assert positions(j, "a") == [1, 2]
     assert j.recover(intents=no_intents, stream="a") == 2
     with pytest.raises(CompactedCursorError):
@@ -126,7 +126,7 @@ def test_compact_does_not_affect_other_streams(j: Journal) -> None:
 def test_each_stream_recovers_from_its_own_floor(j: Journal) -> None:
     fill(j, 1, "returns")
     fill(j, 3, "orders")
-    j.compact("orders", j.head())
+    j.store.compact("orders", j.head())
     run = Stub("proof")
 
     def intents(c: Committed) -> list[Intent]:
@@ -134,7 +134,7 @@ def test_each_stream_recovers_from_its_own_floor(j: Journal) -> None:
 
     with pytest.raises(CompactedCursorError):
         j.recover(intents=intents)
-    settled = [j.recover(j.floor(stream), intents=intents, stream=stream) for stream in j.streams()]
+    settled = [j.recover(j.store.floor(stream), intents=intents, stream=stream) for stream in j.streams()]
 
     assert settled == [4, 1]
     assert run.count == 1
@@ -146,8 +146,8 @@ def test_floor_past_last_operation_keeps_caught_up_cursor_valid(j: Journal) -> N
     settled = j.recover(intents=no_intents)
     j.save_cursor("reader", settled)
 
-    assert j.compact("s", j.head()) == 4
-    assert j.floor("s") == 4
+    assert j.store.compact("s", j.head()) == 4
+    assert j.store.floor("s") == 4
     assert j.recover(j.cursor("reader"), intents=no_intents) == 2
     assert positions(j, "s", after=2) == []
     with pytest.raises(CompactedCursorError):
@@ -180,23 +180,23 @@ def test_compact_during_read_raises_at_next_page(j: Journal, start_peer: Callabl
 
 def test_sequence_continues_after_full_compaction(j: Journal) -> None:
     fill(j)
-    j.compact("s", 5)
+    j.store.compact("s", 5)
 
     with pytest.raises(SequenceConflictError) as caught:
         j.append("s", "x", op_id="x", expected=0)
     committed = j.append("s", "x", op_id="x", expected=5)
 
     assert (caught.value.sequence, caught.value.expected) == (5, 0)
-    assert (committed.sequence, committed.position, j.epoch("s")) == (6, 7, 1)
+    assert (committed.sequence, committed.position, j.store.epoch("s")) == (6, 7, 1)
     assert positions(j, "s", after=5) == [7]
     assert j.streams() == ["s"]
-    assert j.stats().operations == 6
+    assert j.store.stats().operations == 6
     assert_verifies(j)
 
 
 def test_resend_is_detected_after_compaction(j: Journal, open_journal: Callable[..., Journal]) -> None:
     fill(j)
-    j.compact("s", 3)
+    j.store.compact("s", 3)
 
     for _ in range(2):
         assert j.append("s", {"n": 2}, op_id="op-2", actor="ann", expected=99) == AlreadyCommitted(
@@ -221,7 +221,7 @@ def test_resend_after_compaction_has_same_effect_key(j: Journal) -> None:
     for epoch in (1, 2):
         first = j.append("s", {"n": 1}, op_id="op-1")
         accept(j, first.effect_key("charge"), f"receipt-{epoch}")
-        j.compact("s", j.head())
+        j.store.compact("s", j.head())
 
         again = j.append("s", {"n": 1}, op_id="op-1")
 
@@ -229,7 +229,7 @@ def test_resend_after_compaction_has_same_effect_key(j: Journal) -> None:
         assert again.effect_key("charge") == first.effect_key("charge") == ("s", epoch, "op-1", "charge")
         outcome = j.effect(again.effect_key("charge"), run=unused(), reconcile=unused())
         assert outcome == Accepted(f"receipt-{epoch}", "run")
-        j.reset("s")
+        j.store.reset("s")
 
 
 @pytest.mark.parametrize("through", [-1, 6])
@@ -237,19 +237,19 @@ def test_position_outside_the_log_is_rejected(j: Journal, through: int) -> None:
     fill(j)
 
     with pytest.raises(InvalidCompactionError, match=str(through)) as caught:
-        j.compact("s", through)
+        j.store.compact("s", through)
 
-    assert (caught.value.stream, j.head(), j.floor()) == ("s", 5, 0)
+    assert (caught.value.stream, j.head(), j.store.floor()) == ("s", 5, 0)
 
 
 def test_compacting_unknown_stream_raises(j: Journal) -> None:
     fill(j)
 
     with pytest.raises(InvalidCompactionError) as caught:
-        j.compact("none", 3)
+        j.store.compact("none", 3)
     assert caught.value.stream == "none"
     with pytest.raises(ValueError):
-        j.compact("", 3)
+        j.store.compact("", 3)
 
 
 @pytest.mark.parametrize(
@@ -260,30 +260,30 @@ def test_wrong_argument_types_raise_type_error(j: Journal, through: Any, options
     fill(j)
 
     with pytest.raises(TypeError):
-        j.compact("s", through, **options)
+        j.store.compact("s", through, **options)
 
     assert j.head() == 5
 
 
 def test_readonly_handle_rejects_compact_and_reset(j: Journal, open_journal: Callable[..., Journal]) -> None:
     fill(j)
-    j.compact("s", 3)
-    j.reset("s")
+    j.store.compact("s", 3)
+    j.store.reset("s")
     j.append("s", 1, op_id="op-1")
-    j.compact("s", 8)
+    j.store.compact("s", 8)
     j.close()
     j = open_journal(readonly=True)
 
     calls: list[Callable[[], Any]] = [
-        lambda: j.compact("s", 1),
-        lambda: j.compact("s", 8),
-        lambda: j.reset("s"),
-        lambda: j.reset("none"),
+        lambda: j.store.compact("s", 1),
+        lambda: j.store.compact("s", 8),
+        lambda: j.store.reset("s"),
+        lambda: j.store.reset("none"),
     ]
     for call in calls:
         with pytest.raises(JournalUsageError):
             call()
-    assert (j.floor("s"), j.floor(), j.epoch("s"), j.head()) == (8, 8, 2, 9)
+    assert (j.store.floor("s"), j.store.floor(), j.store.epoch("s"), j.head()) == (8, 8, 2, 9)
     with pytest.raises(CompactedCursorError):
         next(j.read("s"))
 
@@ -291,9 +291,9 @@ def test_readonly_handle_rejects_compact_and_reset(j: Journal, open_journal: Cal
 def test_compact_accepts_latest_position_and_recovery_result(j: Journal) -> None:
     last = fill(j)[-1]
 
-    assert j.compact("s", last.position) == 5
+    assert j.store.compact("s", last.position) == 5
     fresh = j.append("s", 1, op_id="new")
-    assert j.compact("s", j.recover(5, intents=no_intents)) == fresh.position
+    assert j.store.compact("s", j.recover(5, intents=no_intents)) == fresh.position
 
 
 @pytest.mark.slow
@@ -301,7 +301,7 @@ def test_large_operations_are_compacted(j: Journal) -> None:
     for number in range(7):
         j.append("s", "x" * 1_000_000 + str(number), op_id=str(number))
 
-    j.compact("s", 6)
+    j.store.compact("s", 6)
 
     assert [c.data[-1] for c in j.read("s", after=6)] == ["6"]
     assert_verifies(j)
@@ -312,12 +312,12 @@ def test_large_operations_are_compacted(j: Journal) -> None:
 def test_compacted_pages_are_reused(j: Journal) -> None:
     big = "x" * 3_000
     j.append_all("s", [(str(n), f"{big}{n}") for n in range(2_000)])
-    j.compact("s", 2_000)
-    before = j.stats().used_bytes
+    j.store.compact("s", 2_000)
+    before = j.store.stats().used_bytes
 
     j.append_all("s", [(str(n), f"{big}{n}") for n in range(2_000, 3_000)])
 
-    assert j.stats().used_bytes < before * 1.2
+    assert j.store.stats().used_bytes < before * 1.2
     assert_verifies(j)
 
 
@@ -328,12 +328,12 @@ def test_space_of_small_compacted_operations_is_reused(j: Journal, size: int) ->
     used = []
     for number in range(4):
         j.append_all("s", [(f"{number}-{n}", "x" * size) for n in range(1_000)])
-        j.compact("s", j.head())
-        used.append(j.stats().used_bytes)
+        j.store.compact("s", j.head())
+        used.append(j.store.stats().used_bytes)
 
     assert used[-1] - used[1] < 2 * 500_000
-    j.vacuum()
-    assert j.stats().used_bytes < 4_000 * 250
+    j.store.vacuum()
+    assert j.store.stats().used_bytes < 4_000 * 250
     assert_verifies(j)
 
 
@@ -346,15 +346,15 @@ def test_saved_cursor_blocks_compaction_unless_overridden(j: Journal, stream: st
     j.save_cursor("reader", 2, stream=stream)
     j.save_cursor("another's", 0, stream="t")
 
-    assert j.compact("s", 2) == 2
+    assert j.store.compact("s", 2) == 2
     with pytest.raises(InvalidCompactionError) as caught:
-        j.compact("s", 4)
+        j.store.compact("s", 4)
     assert caught.value.cursor == "reader"
-    assert (j.floor("s"), j.head(), caught.value.stream) == (2, 6, "s")
+    assert (j.store.floor("s"), j.head(), caught.value.stream) == (2, 6, "s")
     with pytest.raises(InvalidCompactionError):
-        j.compact("s", 4, past_cursors=["other"])
+        j.store.compact("s", 4, past_cursors=["other"])
 
-    assert j.compact("s", 4, past_cursors=["reader"]) == 4
+    assert j.store.compact("s", 4, past_cursors=["reader"]) == 4
     assert j.cursor("reader") == 2
     with pytest.raises(CompactedCursorError):
         j.recover(j.cursor("reader"), intents=no_intents, stream=stream)
@@ -365,7 +365,7 @@ def test_advanced_cursor_does_not_block_compaction(j: Journal) -> None:
     j.save_cursor("reader", 2)
     j.save_cursor("reader", 4)
 
-    assert j.compact("s", 4) == 4
+    assert j.store.compact("s", 4) == 4
 
 
 @pytest.mark.parametrize("leave", [leave_open, leave_failed])
@@ -375,17 +375,17 @@ def test_unfinished_effect_blocks_compaction_unless_overridden(j: Journal, leave
     leave(j, key)
     head = j.head()
 
-    assert j.compact("s", 1) == 1
+    assert j.store.compact("s", 1) == 1
     with pytest.raises(InvalidCompactionError) as caught:
-        j.compact("s", 3)
+        j.store.compact("s", 3)
 
     assert caught.value.key == key
-    assert (j.floor("s"), j.head()) == (1, head + 1)
+    assert (j.store.floor("s"), j.head()) == (1, head + 1)
     with pytest.raises(InvalidCompactionError):
-        j.compact("s", 3, past_effects=[committed.effect_key("mail", 2)])
-    assert j.compact("s", 3, past_effects=[key]) == 3
+        j.store.compact("s", 3, past_effects=[committed.effect_key("mail", 2)])
+    assert j.store.compact("s", 3, past_effects=[key]) == 3
     assert [record.key for record in j.unfinished()] == [key]
-    assert j.compact("s", 5) == 5
+    assert j.store.compact("s", 5) == 5
     assert_verifies(j)
 
 
@@ -396,20 +396,20 @@ def test_settled_and_later_effects_do_not_block_compaction(j: Journal) -> None:
     j.resolve(two.effect_key("mail"), Uncertain(), expected_position=j.head(), reason="acknowledged")
     leave_open(j, three.effect_key("mail"))
 
-    assert j.compact("s", 2) == 2
+    assert j.store.compact("s", 2) == 2
     record = j.get_effect(one.effect_key("mail"))
     assert record is not None
     assert record.phase == "accepted"
-    assert [event.phase for event in j.history(two.effect_key("mail"))][-1] == "uncertain"
+    assert [event.phase for event in j.store.history(two.effect_key("mail"))][-1] == "uncertain"
 
 
 @pytest.mark.parametrize("stream, floor", [("s", 2), ("t", 0), ("unknown", 0)])
 def test_compact_through_zero_does_nothing(j: Journal, stream: str, floor: int) -> None:
     fill(j, 2)
     fill(j, 1, "t")
-    j.compact("s", 2)
+    j.store.compact("s", 2)
 
-    assert j.compact(stream, 0) == floor
+    assert j.store.compact(stream, 0) == floor
     assert j.head() == 4
 
 
@@ -418,10 +418,10 @@ def test_unacknowledged_uncertain_effect_blocks_compaction(j: Journal) -> None:
     leave_uncertain(j, key)
 
     with pytest.raises(InvalidCompactionError, match="uncertain") as caught:
-        j.compact("s", 1)
+        j.store.compact("s", 1)
 
-    assert (caught.value.key, j.floor()) == (key, 0)
-    assert j.compact("s", 1, past_effects=[key]) == 1
+    assert (caught.value.key, j.store.floor()) == (key, 0)
+    assert j.store.compact("s", 1, past_effects=[key]) == 1
 
 
 @pytest.mark.parametrize(
@@ -437,12 +437,12 @@ def test_effect_started_by_recover_blocks_compaction_under_any_key(
     assert [record.phase for record in j.effects()] == [phase]
 
     with pytest.raises(InvalidCompactionError, match="through 1 at most") as caught:
-        j.compact("s", 2)
+        j.store.compact("s", 2)
 
     assert caught.value.key == "charge"
-    assert (j.compact("t", 4), j.compact("s", 1)) == (4, 1)
-    assert j.compact("s", 2, past_effects=["charge"]) == 2
-    assert j.compact("s", 3) == 3
+    assert (j.store.compact("t", 4), j.store.compact("s", 1)) == (4, 1)
+    assert j.store.compact("s", 2, past_effects=["charge"]) == 2
+    assert j.store.compact("s", 3) == 3
 
 
 class Order(msgspec.Struct):
@@ -458,7 +458,7 @@ def test_resend_ignores_map_order_and_number_spelling(
         assert [result.repeated for result in j.append_all("s", [("1", first), ("1", equal)])] == [False, True]
     if compactor_type is not None:
         with open_journal(events=compactor_type) as j:
-            j.compact("s", 1)
+            j.store.compact("s", 1)
     j = open_journal(events=Order)
 
     resent = j.append("s", equal, op_id="1")
@@ -478,8 +478,8 @@ def test_compact_without_reducer_cannot_pass_snapshot(open_journal: Callable[...
     j = open_journal()
 
     with pytest.raises(InvalidCompactionError, match="past_state"):
-        j.compact("s", 10)
-    assert j.compact("s", 9) == 9
+        j.store.compact("s", 10)
+    assert j.store.compact("s", 9) == 9
     j.close()
     j = open_journal(state=SUM)
 
@@ -494,8 +494,8 @@ def test_discarding_state_requires_past_state(open_journal: Callable[..., Journa
     j.close()
     j = open_journal()
     with pytest.raises(InvalidCompactionError):
-        j.compact("s", 1)
-    assert j.compact("s", 1, past_state=True) == 1
+        j.store.compact("s", 1)
+    assert j.store.compact("s", 1, past_state=True) == 1
     j.close()
     logger = RecordingLogger()
     j = open_journal(state=SUM, logger=logger)
@@ -504,8 +504,8 @@ def test_discarding_state_requires_past_state(open_journal: Callable[..., Journa
         j.load("s")
     assert caught.value.stream == "s"
     assert logger.named("record_corrupt") == []
-    assert list(j.verify()) == []
-    j.reset("s")
+    assert list(j.store.verify()) == []
+    j.store.reset("s")
     assert j.load("s").state == 0
 
 
@@ -516,7 +516,7 @@ def test_stateless_stream_compacts_without_reducer(open_journal: Callable[..., J
     j = open_journal()
     fill(j, 2, "plain")
 
-    assert j.compact("plain", 4) == 4
+    assert j.store.compact("plain", 4) == 4
 
 
 @pytest.mark.slow
@@ -529,7 +529,7 @@ def test_older_reducer_does_not_overwrite_compacted_snapshot(
     peer = start_peer("append_with_state", version=2, snapshot_every=1)
     peer.send("10")
     assert peer.expect("loaded")["state"] == -16
-    assert j.compact("s", 4) == 4
+    assert j.store.compact("s", 4) == 4
     for number in (20, 30):
         peer.send(str(number))
         peer.expect("loaded")
@@ -551,7 +551,7 @@ def test_added_state_field_survives_rolling_deployment(
     peers = [start_peer("tally", **older)]
     peers[0].send("10")
     assert peers[0].expect("loaded")["state"] == {"total": 16}
-    j.compact("s", 4)
+    j.store.compact("s", 4)
     peers.append(start_peer("tally", **older))
 
     total = 16
@@ -565,7 +565,7 @@ def test_added_state_field_survives_rolling_deployment(
 
     assert msgspec.structs.astuple(j.load("s").state) == (total, total)
     j.append("s", {"n": 4}, op_id="new")
-    assert j.compact("s", j.head()) == j.head() - 1
+    assert j.store.compact("s", j.head()) == j.head() - 1
     for peer in peers:
         peer.finish()
 
@@ -585,11 +585,11 @@ def test_compact_that_would_drop_newer_state_field_is_rejected(
     j.close()
     j = open_journal()
     with pytest.raises(InvalidCompactionError):
-        j.compact("s", 4)
+        j.store.compact("s", 4)
     j.close()
     j = open_journal(state=newer)
 
-    assert j.compact("s", 4) == 4
+    assert j.store.compact("s", 4) == 4
     peer.send("compact")
     assert peer.expect("loaded")["state"] == {"total": 16}
     peer.send("20")
@@ -608,9 +608,9 @@ def test_reset_begins_a_new_epoch(j: Journal) -> None:
     first = fill(j)
     fill(j, 1, "t")
 
-    assert j.reset("s") == 2
+    assert j.store.reset("s") == 2
 
-    assert (j.epoch("s"), j.epoch("t"), j.epoch("unknown"), j.head()) == (2, 1, 1, 7)
+    assert (j.store.epoch("s"), j.store.epoch("t"), j.store.epoch("unknown"), j.head()) == (2, 1, 1, 7)
     assert (positions(j, "s"), positions(j)) == ([], [6])
     assert j.streams() == ["s", "t"]
     with pytest.raises(SequenceConflictError):
@@ -635,23 +635,23 @@ def test_reset_stream_recovers_from_any_cursor(j: Journal) -> None:
         return [Intent(c.effect_key("mail"), run)]
 
     assert j.recover(intents=intents) == 2
-    j.reset("s")
+    j.store.reset("s")
     j.save_cursor("reader", 1, stream="s")
     position = j.append("s", {"n": 1}, op_id="op-1").position
 
     assert j.recover(j.cursor("reader"), intents=intents, stream="s") == position
     assert j.recover(intents=intents) == position
     assert run.count == 3
-    assert [event.phase for event in j.history(first[0].effect_key("mail"))] == ["intent", "accepted"]
+    assert [event.phase for event in j.store.history(first[0].effect_key("mail"))] == ["intent", "accepted"]
 
 
 def test_reset_clears_floor(j: Journal) -> None:
     fill(j)
-    j.compact("s", 3)
+    j.store.compact("s", 3)
 
-    j.reset("s")
+    j.store.reset("s")
 
-    assert (j.floor("s"), j.floor()) == (0, 0)
+    assert (j.store.floor("s"), j.store.floor()) == (0, 0)
     assert positions(j, "s") == positions(j) == []
     assert j.recover(intents=no_intents) == 0
     j.append("s", 1, op_id="op-1")
@@ -660,10 +660,10 @@ def test_reset_clears_floor(j: Journal) -> None:
 
 
 def test_resetting_unknown_stream_writes_nothing(j: Journal) -> None:
-    assert j.reset("s") == 1
-    assert (j.head(), j.epoch("s"), j.streams()) == (0, 1, [])
+    assert j.store.reset("s") == 1
+    assert (j.head(), j.store.epoch("s"), j.streams()) == (0, 1, [])
     with pytest.raises(TypeError):
-        j.reset(1)  # type: ignore[arg-type]  # deliberately invalid
+        j.store.reset(1)  # type: ignore[arg-type]  # deliberately invalid
 
 
 @pytest.mark.parametrize("stream", [None, "cart"])
@@ -674,23 +674,23 @@ def test_reset_is_refused_until_saved_cursors_have_reached_the_last_operation(j:
     j.append("clicks", 1, op_id="1")
 
     with pytest.raises(InvalidCompactionError) as caught:
-        j.reset("cart")
+        j.store.reset("cart")
     assert caught.value.cursor == "mail"
 
     j.save_cursor("mail", checkout.position, stream=stream)
-    assert j.reset("cart") == 2
+    assert j.store.reset("cart") == 2
     j.save_cursor("mail", 0, stream=stream)
-    assert j.reset("cart") == 3  # No operation is left to read.
+    assert j.store.reset("cart") == 3  # No operation is left to read.
 
 
 def test_each_reset_increments_epoch(j: Journal, open_journal: Callable[..., Journal]) -> None:
     fill(j, 1)
-    assert [j.reset("s"), j.reset("s")] == [2, 3]
+    assert [j.store.reset("s"), j.store.reset("s")] == [2, 3]
     j.close()
 
     j = open_journal()
 
-    assert j.reset("s") == 4
+    assert j.store.reset("s") == 4
     committed = j.append("s", 1, op_id="op-1")
     assert isinstance(committed, Committed)
     assert (committed.epoch, committed.sequence, committed.position) == (4, 1, 5)
@@ -700,13 +700,13 @@ def test_each_reset_increments_epoch(j: Journal, open_journal: Callable[..., Jou
 def test_earlier_epochs_do_not_block_compaction(j: Journal) -> None:
     committed = fill(j)
     leave_open(j, committed[0].effect_key("mail"))
-    j.reset("s")
+    j.store.reset("s")
     j.save_cursor("reader", 0)
     size = j.head()
 
-    assert j.compact("s", size) == size
+    assert j.store.compact("s", size) == size
     assert positions(j, "s") == positions(j) == []
-    assert j.compact("s", size) == size
+    assert j.store.compact("s", size) == size
     assert j.head() == size + 1
     j.append("s", "new", op_id="op-1")
     assert positions(j, "s") == positions(j) == [size + 2]
@@ -718,7 +718,7 @@ def test_reset_during_read_continues_in_new_epoch(j: Journal) -> None:
     fill(j, 300)
     reader = iter(j.read("s"))
     first = next(reader)
-    j.reset("s")
+    j.store.reset("s")
     last = j.append("s", "new", op_id="op-1")
 
     rest = list(reader)
@@ -731,9 +731,9 @@ def test_reset_during_read_continues_in_new_epoch(j: Journal) -> None:
 def test_wait_wakes_for_compaction_and_reset(j: Journal) -> None:
     fill(j)
 
-    j.compact("s", 3)
+    j.store.compact("s", 3)
     assert j._wait(5, timeout=0) == 6
-    j.reset("s")
+    j.store.reset("s")
     assert j._wait(6, timeout=0) == 7
 
 
@@ -745,9 +745,9 @@ def test_compact_and_reset_are_logged_once(open_journal: Callable[..., Journal])
     j = open_journal(logger=logger)
     fill(j)
 
-    j.compact("s", 3)
-    j.compact("s", 3)
-    j.reset("s")
+    j.store.compact("s", 3)
+    j.store.compact("s", 3)
+    j.store.reset("s")
 
     (compacted,) = logger.named("stream_compacted")
     (reset,) = logger.named("stream_reset")
@@ -768,10 +768,10 @@ def test_concurrent_compactions_reach_highest_floor(j: Journal) -> None:
     fill(j, 200, "b")
     throughs = iter([("a", 50), ("a", 150), ("b", 250), ("a", 100), ("b", 400), ("b", 300)])
 
-    calls = start_together(6, lambda: (given := next(throughs), j.compact(*given)))
+    calls = start_together(6, lambda: (given := next(throughs), j.store.compact(*given)))
 
     assert all(floor >= through for (_, through), floor in (call.result() for call in calls))
-    assert (j.floor("a"), j.floor("b")) == (150, 400)
+    assert (j.store.floor("a"), j.store.floor("b")) == (150, 400)
     assert positions(j, "a", after=150) == list(range(151, 201))
     assert_verifies(j)
 
@@ -779,7 +779,7 @@ def test_concurrent_compactions_reach_highest_floor(j: Journal) -> None:
 @pytest.mark.slow
 def test_appends_succeed_during_compaction(j: Journal) -> None:
     fill(j, 1_500)
-    compacting = start_together(1, lambda: j.compact("s", 1_400))
+    compacting = start_together(1, lambda: j.store.compact("s", 1_400))
     appended = [j.append("s", n, op_id=f"new-{n}").sequence for n in range(50)]
 
     assert compacting[0].result() == 1_400
@@ -795,7 +795,7 @@ def test_compaction_is_visible_across_processes(j: Journal, path: Path, start_pe
     assert peer.expect("compacted")["floor"] == 3
     peer.finish()
 
-    assert j.floor("s") == 3
+    assert j.store.floor("s") == 3
     with pytest.raises(CompactedCursorError):
         next(j.read("s"))
     assert isinstance(j.append("s", {"n": 1}, op_id="op-1", actor="ann"), AlreadyCommitted)
@@ -806,10 +806,10 @@ def test_retention_methods_raise_after_close(j: Journal) -> None:
     j.close()
 
     calls: list[Callable[[], Any]] = [
-        lambda: j.compact("s", 1),
-        j.floor,
-        lambda: j.reset("s"),
-        lambda: j.epoch("s"),
+        lambda: j.store.compact("s", 1),
+        j.store.floor,
+        lambda: j.store.reset("s"),
+        lambda: j.store.epoch("s"),
     ]
     for call in calls:
         with pytest.raises(journal.errors.JournalClosedError):
@@ -819,16 +819,16 @@ def test_retention_methods_raise_after_close(j: Journal) -> None:
 def test_floor_of_all_streams_follows_compactions_and_resets(j: Journal) -> None:
     fill(j, 2, "a")
     fill(j, 3, "b")
-    j.compact("a", 5)
-    j.compact("b", 3)
-    j.compact("b", 4)
+    j.store.compact("a", 5)
+    j.store.compact("b", 3)
+    j.store.compact("b", 4)
 
-    assert (j.floor(), positions(j, after=4)) == (5, [5])
+    assert (j.store.floor(), positions(j, after=4)) == (5, [5])
     with pytest.raises(CompactedCursorError):
         j.save_cursor("reader", 3)
 
-    j.reset("b")
-    assert (j.floor(), positions(j, after=2)) == (5, [])
-    j.reset("a")
-    assert (j.floor(), positions(j)) == (0, [])
-    assert list(j.verify()) == []
+    j.store.reset("b")
+    assert (j.store.floor(), positions(j, after=2)) == (5, [])
+    j.store.reset("a")
+    assert (j.store.floor(), positions(j)) == (0, [])
+    assert list(j.store.verify()) == []

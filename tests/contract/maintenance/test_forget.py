@@ -15,7 +15,6 @@ import journal
 from journal import Committed, Intent, Journal, NotPerformed
 from journal._retention import compaction
 from journal._retention.deletion import Deletion
-from journal.admin import Admin
 from journal.errors import CompactedCursorError, EffectPrunedError, JournalError, JournalFullError, JournalUsageError
 from journal.values import ForgottenEvents
 from tests.contract.conftest import FACADES, Facade
@@ -39,7 +38,7 @@ class DeclinedError(Exception):
 
 def add(j: Journal, op_id: str = "1", stream: str = "mail/a") -> Committed:
     j.append(stream, {"n": 1}, op_id=op_id)
-    return list(j.read(stream, after=j.floor(stream)))[-1]
+    return list(j.read(stream, after=j.store.floor(stream)))[-1]
 
 
 def send(j: Journal, answer: Any = "sent", *, name: str | int = "mailer", key: Any = None, **options: Any) -> None:
@@ -88,7 +87,7 @@ def test_old_event_goes_with_its_id_effects_and_steps(j: Journal, clock: Clock, 
 
     assert {each.key for each in j.effects()} == {"another key", ledger.effect_key("send"), young.effect_key("send")}
     assert j.step(first.effect_key("draw"), lambda: "new") == "new"
-    assert list(j.read(after=j.floor())) == [ledger, young]
+    assert list(j.read(after=j.store.floor())) == [ledger, young]
     assert add(j, first.op_id, stream).sequence == 3
     with pytest.raises(CompactedCursorError):
         list(j.read(stream))
@@ -145,9 +144,9 @@ def test_event_without_a_cursor_stays_until_it_is_compacted_or_reset(j: Journal,
     assert "no saved cursor" in why_kept(j)
 
     if is_reset:
-        j.reset("mail/a")
+        j.store.reset("mail/a")
     else:
-        j.compact("mail/a", event.position)
+        j.store.compact("mail/a", event.position)
     assert forget(j).events == 1
 
     add(j, "2")
@@ -175,7 +174,7 @@ def test_reducer_keeps_its_streams_also_from_a_handle_without_it(open_journal: O
     clock.advance(LONGER)
     assert "a reducer needs them" in why_kept(j)
 
-    j.compact("mail/a", compacted.position)
+    j.store.compact("mail/a", compacted.position)
     j.close()
     j = open_journal()
 
@@ -206,7 +205,7 @@ def test_tag_keeps_events_from_a_handle_without_it(open_journal: Open, clock: Cl
 
 
 def test_import_counts_from_the_time_of_the_import(j: Journal, clock: Clock) -> None:
-    j.import_events([{"stream": "mail/a", "op_id": "1", "at": "2001-01-01T00:00:00Z", "data": {}}])
+    j.store.import_events([{"stream": "mail/a", "op_id": "1", "at": "2001-01-01T00:00:00Z", "data": {}}])
     catch_up(j)
     assert "imported within the period" in why_kept(j)
 
@@ -217,14 +216,14 @@ def test_import_counts_from_the_time_of_the_import(j: Journal, clock: Clock) -> 
 def test_unfinished_compaction_keeps_events(j: Journal, old: Committed, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(compaction, "_drop_payloads", Stub(Boom()))
     with pytest.raises(Boom):
-        j.compact("mail/a", old.position)
+        j.store.compact("mail/a", old.position)
 
     assert "compaction of stream 'mail/a' is unfinished" in why_kept(j)
 
 
 @pytest.mark.usefixtures("old")
 def test_unconfirmed_restore_keeps_events(j: Journal, open_journal: Open, clock: Clock, tmp_path: Path) -> None:
-    j.backup(tmp_path / "backup")
+    j.store.backup(tmp_path / "backup")
     journal.restore(tmp_path / "backup", tmp_path / "copy", clock=clock)
     copy = open_journal(tmp_path / "copy")
     assert "restore is not confirmed" in why_kept(copy)
@@ -245,7 +244,7 @@ def test_period_counts_back_from_the_oldest_waiting_event(j: Journal, clock: Clo
     catch_up(j)
     send(j, NotPerformed("closed"), name=0 if waits == "without a name" else "ship", key="ship", stream="parcels")
     if waits == "parked":
-        Admin(j).park_event("ship", parcel.position, **BY)
+        j.admin.park_event("ship", parcel.position, **BY)
     clock.advance(LONGER)
 
     result = forget(j)
@@ -274,7 +273,7 @@ def test_unfinished_effect_keeps_the_rest_of_its_stream(j: Journal, clock: Clock
     ((reason, count),) = result.kept.items()
     assert (result.events, count) == (1, 2)
     assert f"{key!r} {problem}" in reason
-    j.compact("mail/a", last.position, past_effects=[key])
+    j.store.compact("mail/a", last.position, past_effects=[key])
     assert forget(j).events == (2 if leave is leave_failed else 0)
 
 
@@ -299,7 +298,7 @@ def test_refusal_keeps_its_event_until_it_is_given_up(j: Journal, clock: Clock, 
     assert "failed permanently" in why_kept(j)
 
     if is_dismissed:
-        Admin(j).dismiss_event("mailer", event.position, **BY)
+        j.admin.dismiss_event("mailer", event.position, **BY)
 
     assert forget(j, past_failures=not is_dismissed).events == 1
 
@@ -311,7 +310,7 @@ def test_refusal_from_before_recover_had_a_name_can_be_dismissed(j: Journal, clo
     clock.advance(LONGER)
     assert "dismiss it" in why_kept(j)
 
-    Admin(j).dismiss_event("mailer", event.position, **BY)
+    j.admin.dismiss_event("mailer", event.position, **BY)
 
     assert forget(j).events == 1
 
@@ -320,7 +319,7 @@ def test_refusal_from_before_recover_had_a_name_can_be_dismissed(j: Journal, clo
 def test_dismissal_does_not_give_up_the_refusal_of_another_reader(j: Journal, clock: Clock, other: str | int) -> None:
     event = add(j)
     send(j, DeclinedError())
-    Admin(j).dismiss_event("mailer", event.position, **BY)
+    j.admin.dismiss_event("mailer", event.position, **BY)
     send(j, DeclinedError(), name=other, key="charge")
     clock.advance(LONGER)
 
@@ -342,14 +341,14 @@ def test_duplicate_keeps_its_event_until_it_is_acknowledged(j: Journal, clock: C
     else:
         with pytest.raises(KeyboardInterrupt):
             j.recover(intents=lambda _: [Intent(key, Stub(KeyboardInterrupt()), reconcile=Stub())])
-    Admin(j).resolve(key, NotPerformed("not in the provider's log"), **BY)
+    j.admin.resolve(key, NotPerformed("not in the provider's log"), **BY)
     accept(j, key)
     catch_up(j)
     report_success_late(j, key, b'"first"')
     clock.advance(LONGER)
     assert "has happened twice" in why_kept(j)
 
-    Admin(j).acknowledge(key, **BY)
+    j.admin.acknowledge(key, **BY)
     assert forget(j).events == 1
 
 
@@ -377,7 +376,7 @@ def test_prune_effects_logs_the_cursor_that_holds_it_back(open_journal: Open, cl
     add(j)
     send(j)
 
-    assert j.prune_effects(settled_before=clock.advance()) == 0
+    assert j.store.prune_effects(settled_before=clock.advance()) == 0
 
     (line,) = [line for line in logger.lines if line.event == "effects_pruned"]
     assert (line.level, line.values["held"], line.values["consumer"]) == ("warning", 1, "reader")
@@ -391,7 +390,7 @@ def test_empty_stream_keeps_its_sequence_and_floor(j: Journal, old: Committed, c
     clock.advance(LONGER)
 
     assert "with_streams=True" in why_kept(j)
-    assert (j.floor("mail/a"), add(j).sequence) == (old.position, 2)
+    assert (j.store.floor("mail/a"), add(j).sequence) == (old.position, 2)
     assert forget(j) == ForgottenEvents(0, {})
 
 
@@ -417,14 +416,14 @@ def test_empty_stream_stays_if_more_than_its_events_needs_it(open_journal: Open,
     j = open_journal(state=sum_reducer("total")) if had == "state" else open_journal()
     if had == "reset":
         add(j)
-        j.reset("mail/a")
+        j.store.reset("mail/a")
     event = add(j)
     send(j, DeclinedError(), stream="mail/a" if had == "cursor" else None)
     if had == "action":
-        Admin(j).dismiss_event("mailer", event.position, **BY)
+        j.admin.dismiss_event("mailer", event.position, **BY)
     if had == "erasure":
-        Admin(j).erase_stream("mail/a", **BY)
-    j.compact("mail/a", event.position)
+        j.admin.erase_stream("mail/a", **BY)
+    j.store.compact("mail/a", event.position)
     clock.advance(LONGER)
     assert forget(j).events
     clock.advance(LONGER)
@@ -457,7 +456,7 @@ def test_resend_during_a_batch_keeps_the_event(j: Journal, clock: Clock, races: 
     event = add(j)
     send(j, DeclinedError(), key="k")
     clock.advance(LONGER)
-    races.after(Deletion, "finish", lambda: Admin(j).resolve("k", journal.Accepted("by hand"), **BY))
+    races.after(Deletion, "finish", lambda: j.admin.resolve("k", journal.Accepted("by hand"), **BY))
 
     assert "cursor 'mailer'" in why_kept(j, past_failures=True)
     assert list(j.read()) == [event]
@@ -494,7 +493,7 @@ with journal.open({str(path)!r}, {options}) as j:
 
 
 def test_reset_during_a_batch_is_not_undone(j: Journal, old: Committed, races: Races) -> None:
-    races.after(Deletion, "finish", lambda: j.reset("mail/a"))
+    races.after(Deletion, "finish", lambda: j.store.reset("mail/a"))
 
     assert forget(j).events == 1
     assert add(j).epoch == old.epoch + 1
@@ -555,7 +554,7 @@ def test_call_ends_if_cursors_keep_appearing(j: Journal, monkeypatch: pytest.Mon
 @both_apis
 def test_bad_argument_deletes_nothing(j: Journal, old: Committed, arguments: Any, error: Any, message: str) -> None:
     with pytest.raises(error, match=message):
-        j.forget_events(**arguments)
+        j.store.forget_events(**arguments)
 
     assert list(j.read()) == [old]
 

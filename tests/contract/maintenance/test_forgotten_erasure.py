@@ -8,7 +8,6 @@ import pytest
 
 import journal
 from journal import Accepted, Committed, Intent, Journal, NotPerformed
-from journal.admin import Admin
 from tests.support.stubs import Clock
 
 ADDRESS = "ann@example.com"
@@ -46,14 +45,14 @@ def test_erasure_after_forgetting_leaves_no_address_or_deleted_name(
     assert j.recover("mail", intents=welcome, start="beginning").stopped is None
     for _ in range(2):  # A stream is deleted one period after its events.
         clock.advance(2 * 10**9)
-        j.forget_events("user-", older_than=timedelta(seconds=1), with_streams=with_streams)
+        j.store.forget_events("user-", older_than=timedelta(seconds=1), with_streams=with_streams)
 
-    assert Admin(j).erase_stream("user-ann", **BY) > 0
-    assert Admin(j).erase_stream("user-ann", **BY) == 0
-    j.vacuum()
+    assert j.admin.erase_stream("user-ann", **BY) > 0
+    assert j.admin.erase_stream("user-ann", **BY) == 0
+    j.store.vacuum()
 
-    assert list(j.verify()) == []
-    j.backup(tmp_path / "copy")  # On PostgreSQL, this is the only file.
+    assert list(j.store.verify()) == []
+    j.store.backup(tmp_path / "copy")  # On PostgreSQL, this is the only file.
     j.close()
     stored = b"".join(file.read_bytes() for file in tmp_path.rglob("data.mdb"))
     assert b"bob@example.com" in stored

@@ -30,13 +30,13 @@ class Shop:
         self._clock.advance(2 * 10**9)
         self.journal.append(f"order-{order}", 1, op_id=order)
         self.journal.recover("mail", intents=self.intents)
-        self.journal.forget_events("order-", older_than=timedelta(seconds=1), with_streams=self._with_streams)
+        self.journal.store.forget_events("order-", older_than=timedelta(seconds=1), with_streams=self._with_streams)
 
     def check(self, j: Journal) -> None:
         """Check that a journal has the state after the fixture's orders, and can go on."""
-        assert list(j.verify(deep=True)) == []
+        assert list(j.store.verify(deep=True)) == []
         assert j.streams() == [f"order-{each}" for each in ("cd" if self._with_streams else "abcd")]
-        assert [event.op_id for event in j.read(after=j.floor())] == ["d"]
+        assert [event.op_id for event in j.read(after=j.store.floor())] == ["d"]
         with pytest.raises(CompactedCursorError):
             list(j.read())
         assert j.append("order-c", 1, op_id="c").sequence == 2
@@ -82,7 +82,7 @@ def test_restore_with_logs_repeats_no_effect_that_was_forgotten_after_the_backup
     shop: Shop, tmp_path: Path, clock: Clock
 ) -> None:
     shop.journal.append("order-e", 1, op_id="e")
-    shop.journal.backup(tmp_path / "backup")
+    shop.journal.store.backup(tmp_path / "backup")
     for order in "efg":
         shop.sell(order)
     output_of("store", "restore", tmp_path / "backup", tmp_path / "copy")
@@ -90,7 +90,7 @@ def test_restore_with_logs_repeats_no_effect_that_was_forgotten_after_the_backup
     with journal.open(tmp_path / "copy", clock=clock, grace=0) as copy:
         copy.confirm_restored(logs=[tmp_path / "log"], pass_logged=True)
         assert copy.recover("mail", intents=shop.intents).stopped is None
-        assert list(copy.verify(deep=True)) == []
+        assert list(copy.store.verify(deep=True)) == []
     assert shop.sent == list("abcdefg")
 
 
@@ -111,7 +111,7 @@ def test_move_to_postgres_and_back(shop: Shop, path: Path, tmp_path: Path, postg
     output_of("store", "move", path, postgres_url)
 
     with journal.open(postgres_url) as moved:
-        assert list(moved.verify(deep=True)) == []
+        assert list(moved.store.verify(deep=True)) == []
     output_of("store", "move", postgres_url, tmp_path / "back")
     with journal.open(tmp_path / "back") as moved:
         shop.check(moved)
@@ -119,6 +119,6 @@ def test_move_to_postgres_and_back(shop: Shop, path: Path, tmp_path: Path, postg
 
 @pytest.mark.lmdb
 def test_reindex(shop: Shop) -> None:
-    shop.journal.reindex()
+    shop.journal.store.reindex()
 
     shop.check(shop.journal)

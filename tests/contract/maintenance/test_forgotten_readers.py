@@ -26,7 +26,7 @@ def forget(j: Journal, clock: Clock) -> Forget:
 
     def after_period(*, with_streams: bool = False) -> int:
         clock.advance(2 * 10**9)
-        return j.forget_events("user-", older_than=timedelta(seconds=1), with_streams=with_streams).events
+        return j.store.forget_events("user-", older_than=timedelta(seconds=1), with_streams=with_streams).events
 
     return after_period
 
@@ -42,7 +42,7 @@ def forget_all_but_one(j: Journal, clock: Clock) -> None:
     """Leave a recent event, because the last one of a stream would stay as a record that readers meet."""
     clock.advance(2 * 10**9)
     add_handled(j)
-    assert j.forget_events("user-", older_than=timedelta(seconds=1)).events
+    assert j.store.forget_events("user-", older_than=timedelta(seconds=1)).events
 
 
 def mails(send: Stub, event: Committed) -> list[Intent]:
@@ -91,7 +91,7 @@ def test_lookup_after_a_restore_records_nothing_for_a_forgotten_event(
     j: Journal, open_journal: Open, clock: Clock, tmp_path: Path
 ) -> None:
     add_handled(j)
-    j.backup(tmp_path / "copy")
+    j.store.backup(tmp_path / "copy")
     copy = open_journal(tmp_path / "copy")
     copy.confirm_restored(without_logs=True)
 
@@ -155,7 +155,7 @@ def test_slow_load_does_not_take_a_forgotten_past_for_an_empty_one(path: Path, c
     counter = Reducer(type=int, initial=lambda: 0, apply=lambda count, _: count + 1)
 
     def overtake() -> None:
-        j.compact("user-1", position)
+        j.store.compact("user-1", position)
         forget_all_but_one(j, clock)
 
     races.before(past_states, "_last_sequence", overtake)
@@ -168,7 +168,7 @@ def test_slow_load_does_not_take_a_forgotten_past_for_an_empty_one(path: Path, c
 def test_cursor_that_a_compaction_has_passed_keeps_the_records_that_stop_it(j: Journal, forget: Forget) -> None:
     """Idle consumers rely on this instead of reading the floor."""
     j.save_cursor("late", 0)
-    j.compact("user-1", add_handled(j, 2), past_cursors=["late"])
+    j.store.compact("user-1", add_handled(j, 2), past_cursors=["late"])
 
     assert forget() == 0
 

@@ -11,7 +11,6 @@ import pytest
 
 import journal
 from journal import Intent, Journal, Retry
-from journal.admin import Admin
 from journal.errors import CorruptRecordError, InvalidCursorError
 from tests.support.cli import run
 from tests.support.cursors import append, check_lost, check_valid
@@ -27,7 +26,7 @@ def original(open_journal: Open, tmp_path: Path) -> Journal:
     """Return a journal with an event at position 1, which is in its backup, and one at position 2, which is not."""
     j = open_journal(tmp_path / "original")
     j.save_cursor("saved", append(j, "kept"))
-    j.backup(tmp_path / "backup")
+    j.store.backup(tmp_path / "backup")
     j.save_cursor("saved", append(j, "lost"))
     return j
 
@@ -88,21 +87,21 @@ def test_gap_survives_pruning_reindexing_and_another_restore(restore: Open, tmp_
     first = restore(tmp_path / "first")
     first.step("before the gap", lambda: 1)
     pruned = first.head()
-    first.reindex()
-    first.backup(tmp_path / "later")
+    first.store.reindex()
+    first.store.backup(tmp_path / "later")
     lost = append(first, "lost again")
     second = restore(backup="later")
     second.step("after the gap", lambda: 1)
     append(second, "new")
-    second.prune_effects(settled_before=2**62)
-    second.vacuum()
+    second.store.prune_effects(settled_before=2**62)
+    second.store.vacuum()
 
     check_lost(second, 2, backup_head=1, unread=["new"])
     check_lost(second, lost, backup_head=pruned, unread=["new"])
     check_valid(second, pruned, unread=["new"])
-    assert [entry.kind for entry in second.log()] == ["operation", "gap", "pruned", "gap", "pruned", "operation"]
-    assert second.stats().records == 6
-    assert list(second.verify()) == []
+    assert [entry.kind for entry in second.store.log()] == ["operation", "gap", "pruned", "gap", "pruned", "operation"]
+    assert second.store.stats().records == 6
+    assert list(second.store.verify()) == []
 
 
 def test_only_an_unconfirmed_restore_is_logged_at_opening(restore: Open, open_journal: Open) -> None:
@@ -125,7 +124,7 @@ def test_only_the_first_writer_appends_a_gap(restore: Open, open_journal: Open) 
     before = time.time_ns() // 1_000
     open_journal().close()
 
-    (gap,) = open_journal().log(after=1)
+    (gap,) = open_journal().store.log(after=1)
     assert (gap.kind, gap.fields) == ("gap", {"first": 2, "backup_head": 1})
     assert before <= gap.position <= time.time_ns() // 1_000
 
@@ -137,7 +136,7 @@ def test_positions_grow_and_stay_exact_in_javascript_after_a_wrong_clock(
     with monkeypatch.context() as patch:
         patch.setattr(time, "time_ns", lambda: (year - 1970) * 365 * 86_400 * 10**9)
         first = restore(tmp_path / "first")
-    first.backup(tmp_path / "later")
+    first.store.backup(tmp_path / "later")
     lost = append(first, "lost again")
 
     assert 10**15 < lost < restore(backup="later").head() < 2**53
@@ -154,8 +153,8 @@ def test_corrupt_gap_is_not_reported_for_each_of_its_positions(restore: Open, op
         sql(path, "DELETE FROM log WHERE kind = 'gap'")
     j = open_journal()
 
-    assert [entry.kind for entry in itertools.islice(j.log(), 9)] == ["operation", "corrupt", "operation"]
-    assert [finding.position for finding in j.verify()] == [end]
+    assert [entry.kind for entry in itertools.islice(j.store.log(), 9)] == ["operation", "corrupt", "operation"]
+    assert [finding.position for finding in j.store.verify()] == [end]
     with pytest.raises(CorruptRecordError):
         list(j.read("s", after=2))
 
@@ -166,27 +165,27 @@ def test_gap_failure_and_transfer_survive_moving_and_reindexing(postgres_url: st
     source = tmp_path / "source"
     with journal.open(tmp_path / "original") as j:
         j.save_cursor("saved", append(j, "kept"))
-        j.backup(tmp_path / "backup")
+        j.store.backup(tmp_path / "backup")
     journal.restore(tmp_path / "backup", source)
     transfer = [("ann", "debit", -5), ("bob", "credit", 5)]
     with journal.open(source) as j:
         committed = j.append_across(transfer)
         options: dict[str, Any] = {"intents": raising(Boom("no template")), "retry": Retry(stuck_after=1, initial=3600)}
         call = BackgroundCall(lambda: j.consume("saved", **options))
-        wait_until(lambda: Admin(j).status().cursors[0].is_stuck)
-        log = list(j.log())
+        wait_until(lambda: j.admin.status().cursors[0].is_stuck)
+        log = list(j.store.log())
     call.result()
 
     assert run("store", "move", source, postgres_url).exit_code == 0
     assert run("store", "move", postgres_url, tmp_path / "moved").exit_code == 0
     with journal.open(tmp_path / "moved") as j:
-        assert list(j.verify()) == []  # The reindex would repair an index that the moves had lost.
-        j.reindex()
+        assert list(j.store.verify()) == []  # The reindex would repair an index that the moves had lost.
+        j.store.reindex()
 
-        assert (list(j.log()), list(j.verify())) == (log, [])
+        assert (list(j.store.log()), list(j.store.verify())) == (log, [])
         assert j.streams() == ["ann", "bob", "s"]
         assert [each.position for each in j.append_across(transfer)] == [each.position for each in committed]
-        (saved,) = Admin(j).status().cursors
+        (saved,) = j.admin.status().cursors
         assert (saved.cursor, saved.is_stuck, saved.is_running) == (1, True, False)
         assert "no template" in str(saved.error)
         check_lost(j, 2, backup_head=1, unread=["debit", "credit"])

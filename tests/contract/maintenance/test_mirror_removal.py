@@ -8,7 +8,6 @@ import pytest
 
 import journal
 from journal import Journal
-from journal.admin import Admin
 from tests.support import cli
 from tests.support.forced_mirror import force_mirrors
 from tests.support.journals import leave_open
@@ -47,7 +46,7 @@ def restored_ids(mirror: Path, stream: str) -> list[str]:
     result = cli.run("store", "restore", mirror, target)
     assert result.exit_code == 0, result.output
     with journal.open(target, readonly=True) as copy:
-        return [event.op_id for event in copy.read(stream, after=copy.floor(stream))]
+        return [event.op_id for event in copy.read(stream, after=copy.store.floor(stream))]
 
 
 def forget_a_page(j: Journal, clock: Clock) -> None:
@@ -55,7 +54,7 @@ def forget_a_page(j: Journal, clock: Clock) -> None:
     clock.advance(DAY)
     j.append("pages", PAGE, op_id=f"page-{j.sequence('pages') + 1}")
     j.save_cursor("reader", j.head())
-    j.forget_events("pages", older_than=timedelta(days=2.5))
+    j.store.forget_events("pages", older_than=timedelta(days=2.5))
 
 
 def test_mirror_keeps_the_rest_of_a_partly_forgotten_commit(j: Journal, mirror: Path, clock: Clock) -> None:
@@ -65,7 +64,7 @@ def test_mirror_keeps_the_rest_of_a_partly_forgotten_commit(j: Journal, mirror: 
     j.save_cursor("reader", j.head())
     clock.advance(2 * DAY)
 
-    j.forget_events("pages", older_than=timedelta(days=1))
+    j.store.forget_events("pages", older_than=timedelta(days=1))
 
     assert restored_ids(mirror, "pages") == ["held"]
 
@@ -91,10 +90,10 @@ def test_vacuum_removes_erased_bytes_from_both_directories(
     while len(files_with_address(mirror)) < files:
         assert j.sequence("pages") < 100, "the mirror did not switch files"
         forget_a_page(j, clock)
-    Admin(j).erase_stream("bob", **BY)
+    j.admin.erase_stream("bob", **BY)
     assert files_with_address(mirror)
 
-    j.vacuum()
+    j.store.vacuum()
 
     assert files_with_address(path) == []
     assert files_with_address(mirror) == []

@@ -1,10 +1,8 @@
 """Tests for `prune_effects`."""
 
-import asyncio
 import threading
 from collections.abc import Callable, Iterator
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -26,7 +24,7 @@ def state_of(j: Journal) -> Any:
     return (
         list(j.effects()),
         j.unfinished(),
-        [j.history(key) for key in keys],
+        [j.store.history(key) for key in keys],
         list(j.read()),
         [list(j.read(after=after)) for after in range(j.head() + 1)],
         j.streams(),
@@ -44,7 +42,7 @@ def test_old_effects_are_pruned_and_cannot_run_again(j: Journal, clock: Clock) -
     clock.advance(DAY)
     accept(j, "young")
 
-    assert j.prune_effects(settled_before=clock.now) == len(KEYS)
+    assert j.store.prune_effects(settled_before=clock.now) == len(KEYS)
 
     assert [record.key for record in j.effects()] == ["young"]
     for key in KEYS:
@@ -52,8 +50,8 @@ def test_old_effects_are_pruned_and_cannot_run_again(j: Journal, clock: Clock) -
             accept(j, key)
         assert caught.value.key == key
     assert accept(j, ("k", 2)) == Accepted("proof", "run")
-    assert list(j.verify()) == []
-    stats = j.stats()
+    assert list(j.store.verify()) == []
+    stats = j.store.stats()
     assert (stats.effects, stats.pruned) == (2, len(KEYS))
 
 
@@ -62,7 +60,7 @@ def test_unaccepted_effects_are_not_pruned(j: Journal, clock: Clock, leave: Call
     leave(j, "k")
     before = state_of(j)
 
-    assert j.prune_effects(settled_before=clock.now + DAY) == 0
+    assert j.store.prune_effects(settled_before=clock.now + DAY) == 0
     assert state_of(j) == before
 
 
@@ -71,8 +69,8 @@ def test_cutoff_is_exclusive_and_uses_last_event(j: Journal, clock: Clock) -> No
     settled = clock.advance(DAY)
     assert j.effect("k", run=unused(), reconcile=lambda: "found") == Accepted("found", "reconcile")
 
-    assert j.prune_effects(settled_before=settled) == 0
-    assert j.prune_effects(settled_before=settled + 1) == 1
+    assert j.store.prune_effects(settled_before=settled) == 0
+    assert j.store.prune_effects(settled_before=settled + 1) == 1
 
 
 @pytest.mark.slow
@@ -90,7 +88,7 @@ def test_prune_does_not_affect_other_records(j: Journal, clock: Clock) -> None:
     j.save_cursor("reader", j.head())
     before = state_of(j)
 
-    assert j.prune_effects(settled_before=clock.now + 1, keep=lambda record: record.key == "kept") == 5
+    assert j.store.prune_effects(settled_before=clock.now + 1, keep=lambda record: record.key == "kept") == 5
 
     records, *rest = before
     after_records, *after_rest = state_of(j)
@@ -100,51 +98,53 @@ def test_prune_does_not_affect_other_records(j: Journal, clock: Clock) -> None:
     assert after_rest[1] == [events for events in rest[1] if events[0].key not in gone]
     assert after_rest[2:] == rest[2:]
     assert [j.step(("step", number), unused()) for number in range(5)] == [1] * 5
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
 
 
 @pytest.mark.parametrize("key", ["quote", "x" * 600], ids=["short", "long"])
 def test_pruned_step_loses_its_result_and_never_runs_again(j: Journal, clock: Clock, key: str) -> None:
     j.step(key, lambda: "secret")
-    assert [(entry.kind, entry.fields) for entry in j.log()] == [("durability/step", {"key": key, "value": "secret"})]
+    assert [(entry.kind, entry.fields) for entry in j.store.log()] == [
+        ("durability/step", {"key": key, "value": "secret"})
+    ]
     body = unused()
 
-    assert j.prune_effects(settled_before=clock.now + 1) == 1
+    assert j.store.prune_effects(settled_before=clock.now + 1) == 1
 
     with pytest.raises(EffectPrunedError):
         j.step(key, body)
-    assert (body.count, j.stats().steps) == (0, 0)
-    assert [(entry.kind, entry.fields) for entry in j.log()] == [("pruned", {"first": 1})]
+    assert (body.count, j.store.stats().steps) == (0, 0)
+    assert [(entry.kind, entry.fields) for entry in j.store.log()] == [("pruned", {"first": 1})]
     assert j.run_effect(key, lambda: "separate key space") == "separate key space"
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
 
 
 def test_prune_is_idempotent(j: Journal, clock: Clock) -> None:
     for key in KEYS:
         accept(j, key)
 
-    assert j.prune_effects(settled_before=clock.now + 1) == len(KEYS)
-    head, stats = j.head(), j.stats().pruned
-    assert j.prune_effects(settled_before=clock.now + 1) == 0
-    assert (j.head(), j.stats().pruned) == (head, stats)
+    assert j.store.prune_effects(settled_before=clock.now + 1) == len(KEYS)
+    head, stats = j.head(), j.store.stats().pruned
+    assert j.store.prune_effects(settled_before=clock.now + 1) == 0
+    assert (j.head(), j.store.stats().pruned) == (head, stats)
 
 
 def test_cleared_key_is_pruned_without_tombstone(j: Journal, clock: Clock) -> None:
     accept(j, "k")
     j.clear_effect("k", reason="r")
 
-    assert j.prune_effects(settled_before=clock.now + 1, keep=unused()) == 0
+    assert j.store.prune_effects(settled_before=clock.now + 1, keep=unused()) == 0
 
-    assert (j.history("k"), j.get_effect("k"), j.stats().pruned) == ([], None, 0)
+    assert (j.store.history("k"), j.get_effect("k"), j.store.stats().pruned) == ([], None, 0)
     assert accept(j, "k", "again") == Accepted("again", "run")
     assert phases(j, "k") == ["intent", "accepted"]
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
 
 
 def test_pruning_survives_reopening(open_journal: Callable[..., Journal], clock: Clock) -> None:
     j = open_journal()
     accept(j, "k")
-    j.prune_effects(settled_before=clock.now + 1)
+    j.store.prune_effects(settled_before=clock.now + 1)
     head = j.head()
     j.close()
     again = open_journal()
@@ -153,7 +153,7 @@ def test_pruning_survives_reopening(open_journal: Callable[..., Journal], clock:
         again.get_effect("k")
     assert again.head() == head
     assert again.append("s", 1, op_id="1").position == head + 1
-    assert list(again.verify()) == []
+    assert list(again.store.verify()) == []
 
 
 @pytest.mark.slow
@@ -161,9 +161,9 @@ def test_prune_spans_multiple_transactions(j: Journal, clock: Clock) -> None:
     for number in range(300):
         accept(j, ("k", number))
 
-    assert j.prune_effects(settled_before=clock.now + 1, keep=lambda record: record.key[1] % 100 == 0) == 297
+    assert j.store.prune_effects(settled_before=clock.now + 1, keep=lambda record: record.key[1] % 100 == 0) == 297
     assert [record.key for record in j.effects()] == [("k", 0), ("k", 100), ("k", 200)]
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
 
 
 # The predicate
@@ -179,7 +179,7 @@ def test_keep_predicate_retains_effects(j: Journal, clock: Clock) -> None:
         seen.append((record.key, record.proof, record.phase))
         return bool(record.proof["id"] == 2)
 
-    assert j.prune_effects(settled_before=clock.now + 1, keep=keep) == 1
+    assert j.store.prune_effects(settled_before=clock.now + 1, keep=keep) == 1
     assert seen == [("a", {"id": 1}, "accepted"), ("b", {"id": 2}, "accepted")]
     assert [record.key for record in j.effects(phase="accepted")] == ["b"]
 
@@ -191,10 +191,10 @@ def test_predicate_can_use_the_journal(j: Journal, clock: Clock) -> None:
     def keep(record: journal.values.EffectRecord) -> bool:
         if record.key == "a":
             j.clear_effect("b", reason="r")
-        return len(j.history(record.key)) > 2
+        return len(j.store.history(record.key)) > 2
 
-    assert j.prune_effects(settled_before=clock.now + 1, keep=keep) == 1
-    assert j.history("b")[-1].phase == "cleared"
+    assert j.store.prune_effects(settled_before=clock.now + 1, keep=keep) == 1
+    assert j.store.history("b")[-1].phase == "cleared"
 
 
 @pytest.mark.parametrize("error", [Boom("mine"), KeyError("mine")])
@@ -203,30 +203,22 @@ def test_predicate_exception_aborts_prune(j: Journal, clock: Clock, error: Excep
     accept(j, "b")
 
     with pytest.raises(type(error)) as caught:
-        j.prune_effects(settled_before=clock.now + 1, keep=Stub(False, error))
+        j.store.prune_effects(settled_before=clock.now + 1, keep=Stub(False, error))
 
     assert caught.value is error
     assert [phases(j, key) for key in ("a", "b")] == [["intent", "accepted"]] * 2
-    assert j.prune_effects(settled_before=clock.now + 1) == 2
+    assert j.store.prune_effects(settled_before=clock.now + 1) == 2
 
 
-def test_async_predicate_requires_async_api(path: Path, clock: Clock) -> None:
-
+def test_async_predicate_is_rejected(j: Journal, clock: Clock) -> None:
     async def keep(record: journal.values.EffectRecord) -> bool:
-        await asyncio.sleep(0)
-        return record.key == "b"
+        return False
 
-    async def main() -> int:
-        async with journal.open_async(path, clock=clock) as a:
-            for key in ("a", "b"):
-                await a.run_effect(key, lambda: 1)
-            return await a.prune_effects(settled_before=clock.now + 1, keep=keep)
+    accept(j, "k")
 
-    assert asyncio.run(main()) == 1
-    with journal.open(path, clock=clock) as j:
-        with pytest.raises(TypeError, match="keep"):
-            j.prune_effects(settled_before=clock.now + 1, keep=keep)
-        assert [record.key for record in j.effects()] == ["b"]
+    with pytest.raises(TypeError, match="keep"):
+        j.store.prune_effects(settled_before=clock.now + 1, keep=keep)
+    assert [record.key for record in j.effects()] == ["k"]
 
 
 # Invalid arguments
@@ -237,7 +229,7 @@ def test_async_predicate_requires_async_api(path: Path, clock: Clock) -> None:
 def test_non_integer_cutoff_is_rejected(j: Journal, time: Any) -> None:
     accept(j, "k")
     with pytest.raises(TypeError, match="settled_before"):
-        j.prune_effects(settled_before=time)
+        j.store.prune_effects(settled_before=time)
     assert phases(j, "k") == ["intent", "accepted"]
 
 
@@ -245,7 +237,7 @@ def test_non_integer_cutoff_is_rejected(j: Journal, time: Any) -> None:
 @pytest.mark.invalid_input
 def test_out_of_range_cutoff_is_rejected(j: Journal, time: int) -> None:
     with pytest.raises(ValueError, match=str(time)):
-        j.prune_effects(settled_before=time)
+        j.store.prune_effects(settled_before=time)
 
 
 def test_readonly_handle_rejects_prune_and_detects_pruned_keys(
@@ -254,17 +246,17 @@ def test_readonly_handle_rejects_prune_and_detects_pruned_keys(
     j = open_journal()
     for key in ("a", "b"):
         accept(j, key)
-    j.prune_effects(settled_before=clock.now + 1, keep=lambda record: record.key == "b")
+    j.store.prune_effects(settled_before=clock.now + 1, keep=lambda record: record.key == "b")
     j.close()
     reader = open_journal(readonly=True)
 
     with pytest.raises(JournalUsageError):
-        reader.prune_effects(settled_before=0, keep=unused())
+        reader.store.prune_effects(settled_before=0, keep=unused())
     for call in (
         lambda: accept(reader, "a"),
         lambda: reader.run_effect("a", unused()),
         lambda: reader.get_effect("a"),
-        lambda: reader.history("a"),
+        lambda: reader.store.history("a"),
     ):
         with pytest.raises(EffectPrunedError):
             call()
@@ -280,14 +272,14 @@ def test_effect_methods_raise_for_pruned_key(j: Journal, clock: Clock) -> None:
     accept(j, "k")
     position = j.head()
     accept(j, "other")
-    j.prune_effects(settled_before=clock.now + 1)
+    j.store.prune_effects(settled_before=clock.now + 1)
     head = j.head()
     for call in (
         lambda: j.effect("k", run=unused(), reconcile=unused()),
         lambda: j.effect("k", run=unused(), reconcile=unused(), request={"amount": 1}),
         lambda: j.run_effect("k", unused()),
         lambda: j.get_effect("k"),
-        lambda: j.history("k"),
+        lambda: j.store.history("k"),
         lambda: j.resolve("k", NotPerformed("x"), expected_position=position, reason="r"),
     ):
         with pytest.raises(EffectPrunedError) as caught:
@@ -299,7 +291,7 @@ def test_effect_methods_raise_for_pruned_key(j: Journal, clock: Clock) -> None:
 
 def test_concurrent_calls_for_pruned_key_all_raise(j: Journal, clock: Clock) -> None:
     accept(j, "k")
-    j.prune_effects(settled_before=clock.now + 1)
+    j.store.prune_effects(settled_before=clock.now + 1)
 
     calls = start_together(8, partial(j.effect, "k", run=unused(), reconcile=unused()))
 
@@ -308,14 +300,14 @@ def test_concurrent_calls_for_pruned_key_all_raise(j: Journal, clock: Clock) -> 
 
 def test_pruned_key_can_be_cleared(j: Journal, clock: Clock) -> None:
     accept(j, "k")
-    j.prune_effects(settled_before=clock.now + 1)
+    j.store.prune_effects(settled_before=clock.now + 1)
 
     j.clear_effect("k", reason="the letter came back")
 
     assert j.get_effect("k") is None
     assert j.run_effect("k", lambda: "again") == "again"
-    assert (j.history("k")[0].attempt, j.history("k")[0].owner) == (0, "")
-    assert [(event.phase, event.reason) for event in j.history("k")] == [
+    assert (j.store.history("k")[0].attempt, j.store.history("k")[0].owner) == (0, "")
+    assert [(event.phase, event.reason) for event in j.store.history("k")] == [
         ("cleared", "the letter came back"),
         ("intent", None),
         ("accepted", None),
@@ -323,26 +315,26 @@ def test_pruned_key_can_be_cleared(j: Journal, clock: Clock) -> None:
     record = j.get_effect("k")
     assert record is not None
     assert record.attempts == 1
-    assert j.stats().pruned == 0
-    assert list(j.verify()) == []
+    assert j.store.stats().pruned == 0
+    assert list(j.store.verify()) == []
 
 
 def test_pruning_cleared_key_does_not_restore_tombstone(j: Journal, clock: Clock) -> None:
     accept(j, "k")
-    j.prune_effects(settled_before=clock.now + 1)
+    j.store.prune_effects(settled_before=clock.now + 1)
     j.clear_effect("k", reason="r")
-    assert j.prune_effects(settled_before=clock.now + 1) == 0
+    assert j.store.prune_effects(settled_before=clock.now + 1) == 0
 
-    assert j.history("k") == []
-    assert list(j.verify()) == []
+    assert j.store.history("k") == []
+    assert list(j.store.verify()) == []
     assert accept(j, "k", "again") == Accepted("again", "run")
 
 
 def test_unknown_key_is_not_reported_as_pruned(j: Journal, clock: Clock) -> None:
     accept(j, "k")
-    j.prune_effects(settled_before=clock.now + 1)
+    j.store.prune_effects(settled_before=clock.now + 1)
 
-    assert (j.get_effect("never"), j.history("never")) == (None, [])
+    assert (j.get_effect("never"), j.store.history("never")) == (None, [])
     with pytest.raises(EffectConflictError):
         j.resolve("never", Uncertain(), expected_position=1, reason="r")
     head = j.head()
@@ -363,7 +355,7 @@ def test_recovery_counts_pruned_effects_as_reused(j: Journal, clock: Clock, conc
         yield Intent(committed.effect_key("charge"), run=lambda: "c")
 
     assert j.recover(intents=intents).ran == 8
-    assert j.prune_effects(settled_before=clock.now + 1, keep=lambda r: r.key[2] == "1") == 6
+    assert j.store.prune_effects(settled_before=clock.now + 1, keep=lambda r: r.key[2] == "1") == 6
     j.append("s", 4, op_id="4")
 
     settled = j.recover(intents=intents, on_unresolved="retry", concurrency=concurrency)
@@ -376,7 +368,7 @@ def test_recovery_counts_pruned_effects_as_reused(j: Journal, clock: Clock, conc
 def test_recovery_reuses_pruned_effect_with_different_guarantee(j: Journal, clock: Clock) -> None:
     j.append("s", 1, op_id="1")
     accept(j, "k")
-    j.prune_effects(settled_before=clock.now + 1)
+    j.store.prune_effects(settled_before=clock.now + 1)
 
     settled = j.recover(intents=lambda committed: [Intent("k", run=unused())])
 
@@ -396,12 +388,12 @@ def test_prune_frees_space_in_full_journal(open_journal: Callable[..., Journal],
             accept(j, ("k", count), "p" * 1_000)
             count += 1
 
-    assert j.prune_effects(settled_before=clock.now + 1) == count
+    assert j.store.prune_effects(settled_before=clock.now + 1) == count
 
     for number in range(count // 4):
         accept(j, ("new", number), "p" * 1_000)
-    assert j.stats().pruned == count
-    assert list(j.verify()) == []
+    assert j.store.stats().pruned == count
+    assert list(j.store.verify()) == []
 
 
 # Concurrency
@@ -414,7 +406,7 @@ def test_prune_during_listing_skips_no_retained_effect(j: Journal, clock: Clock)
     listing = iter(j.effects())
     first = next(listing)
 
-    j.prune_effects(settled_before=clock.now + 1, keep=lambda record: record.key[1] % 2 == 0)
+    j.store.prune_effects(settled_before=clock.now + 1, keep=lambda record: record.key[1] % 2 == 0)
 
     numbers = [int(record.key[1]) for record in (first, *listing)]
     assert numbers == sorted(set(numbers))
@@ -430,7 +422,7 @@ def test_prune_during_read_skips_no_operation(j: Journal, clock: Clock) -> None:
     reading = iter(j.read())
     first = next(reading)
 
-    j.prune_effects(settled_before=clock.now + 1)
+    j.store.prune_effects(settled_before=clock.now + 1)
 
     assert [first.data, *(committed.data for committed in reading)] == list(range(300))
 
@@ -444,11 +436,11 @@ def test_effect_in_flight_is_not_pruned(j: Journal, clock: Clock) -> None:
     owner = BackgroundCall(lambda: j.effect("k", run=blocker, reconcile=unused()))
     blocker.wait_until_entered()
 
-    assert j.prune_effects(settled_before=clock.now + 1) == 0
+    assert j.store.prune_effects(settled_before=clock.now + 1) == 0
     blocker.open()
 
     assert owner.result() == Accepted("m", "run")
-    assert j.prune_effects(settled_before=clock.now + 1) == 1
+    assert j.store.prune_effects(settled_before=clock.now + 1) == 1
 
 
 @pytest.mark.slow
@@ -456,11 +448,11 @@ def test_concurrent_prunes_count_each_effect_once(j: Journal, clock: Clock) -> N
     for number in range(400):
         accept(j, number_key(number))
 
-    calls = start_together(4, lambda: j.prune_effects(settled_before=clock.now + 1))
+    calls = start_together(4, lambda: j.store.prune_effects(settled_before=clock.now + 1))
 
     assert sum(call.result() for call in calls) == 400
-    assert j.stats().pruned == 400
-    assert list(j.verify()) == []
+    assert j.store.stats().pruned == 400
+    assert list(j.store.verify()) == []
 
 
 @pytest.mark.slow
@@ -480,37 +472,20 @@ def test_effects_run_once_while_processes_prune(j: Journal, clock: Clock, start_
 
     waiting = BackgroundCall(wait_for_peers)
     while not ended.is_set():
-        pruned += j.prune_effects(settled_before=2**63 - 1)
-        assert list(j.verify()) == []
+        pruned += j.store.prune_effects(settled_before=2**63 - 1)
+        assert list(j.store.verify()) == []
     reports = waiting.result()
-    pruned += j.prune_effects(settled_before=2**63 - 1) + sum(report["pruned"] for report in reports)
+    pruned += j.store.prune_effects(settled_before=2**63 - 1) + sum(report["pruned"] for report in reports)
 
     # For each key, one peer ran the effect and the other found it accepted or pruned.
     assert sum(report["ran"] for report in reports) == 150
     assert sum(report["skipped"] for report in reports) == 150
-    assert pruned == j.stats().pruned == 150
+    assert pruned == j.store.stats().pruned == 150
     assert list(j.effects()) == []
     assert [committed.data for committed in j.read("a")] == list(range(150))
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
     for peer in peers:
         peer.finish()
-
-
-def test_prune_does_not_block_loop(path: Path, clock: Clock) -> None:
-
-    async def main() -> tuple[int, int]:
-        async with journal.open_async(path, clock=clock) as a:
-            for number in range(20):
-                await a.run_effect(("k", number), lambda: 1)
-            iterations = 0
-            pruning = asyncio.ensure_future(a.prune_effects(settled_before=0))
-            while not pruning.done():
-                iterations += 1
-                await asyncio.sleep(0)
-            return pruning.result(), iterations
-
-    pruned, iterations = asyncio.run(main())
-    assert (pruned, iterations > 1) == (0, True)
 
 
 def test_result_is_kept_while_a_saved_cursor_has_not_passed_its_event(j: Journal, clock: Clock) -> None:
@@ -534,11 +509,11 @@ def test_result_is_kept_while_a_saved_cursor_has_not_passed_its_event(j: Journal
     j.save_cursor("shipping", j.recover(intents=shipments))
     clock.advance(DAY)
 
-    assert j.prune_effects(settled_before=clock()) == 1
+    assert j.store.prune_effects(settled_before=clock()) == 1
 
     is_mail_down = False
     j.save_cursor("shipping", j.recover(j.cursor("shipping"), intents=shipments))
     clock.advance(DAY)
 
     assert mailed == ["parcel-1"]
-    assert j.prune_effects(settled_before=clock()) == 2
+    assert j.store.prune_effects(settled_before=clock()) == 2

@@ -25,7 +25,7 @@ METHODS = ["vacuum", "reindex"]
 @pytest.fixture(params=METHODS)
 def replace_file(request: pytest.FixtureRequest) -> Callable[[Journal], Any]:
     name: str = request.param
-    return lambda j: getattr(j, name)()
+    return lambda j: getattr(j.store, name)()
 
 
 def fill(j: Journal) -> None:
@@ -49,7 +49,7 @@ def test_replacement_preserves_all_data(j: Journal, open_journal: Open, replace_
     replace_file(j)
 
     assert contents(j) == before
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
     j.append("s", "later", op_id="later")
     j.close()
     again = open_journal()
@@ -62,10 +62,10 @@ def test_vacuum_returns_bytes_freed(j: Journal, path: Path) -> None:
         j.append("s", "x" * 25_000, op_id=f"{number}")
     before = data_file(path).stat().st_size
 
-    saved = j.vacuum()
+    saved = j.store.vacuum()
 
     assert saved == before - data_file(path).stat().st_size > 0
-    assert j.stats().file_bytes == before - saved
+    assert j.store.stats().file_bytes == before - saved
 
 
 def test_running_effect_records_outcome_after_replacement(j: Journal, replace_file: Callable[[Journal], Any]) -> None:
@@ -100,7 +100,7 @@ def test_concurrent_calls_succeed_during_replacement(j: Journal, replace_file: C
     counts = [one.result() for one in working]
 
     assert [len(list(j.read(f"s{number}"))) for number in range(3)] == counts
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
 
 
 def test_iterator_survives_replacement(j: Journal, replace_file: Callable[[Journal], Any]) -> None:
@@ -124,7 +124,7 @@ def test_error_names_a_process_that_linux_omits_once_from_its_locks(
     monkeypatch.setattr(system, "read_proc", lambda name: first_answers.pop(name, read_proc(name)))
 
     with pytest.raises(JournalBusyError) as caught:
-        j.vacuum()
+        j.store.vacuum()
 
     assert caught.value.pid == peer.pid
 
@@ -190,7 +190,7 @@ def test_process_opening_during_replacement_loses_no_writes(
         peer.expect("appended")
 
     assert sorted(c.data["op"] for c in j.read("p")) == ["0", "1", "2"]
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
 
 
 def test_second_open_is_still_rejected_after_replacement(

@@ -40,7 +40,7 @@ def test_resolve_records_outcome_and_reason(j: Journal, clock: Clock, phase: str
 
     j.resolve("k", OUTCOMES[outcome], expected_position=position(j, "k"), reason="looked at their console")
 
-    record, event = j.get_effect("k"), j.history("k")[-1]
+    record, event = j.get_effect("k"), j.store.history("k")[-1]
     assert record is not None
     assert (record.phase, record.position, record.last_at) == (outcome, head + 1, START + 9)
     assert (event.phase, event.via, event.reason) == (outcome, "resolve", "looked at their console")
@@ -113,7 +113,7 @@ def test_second_resolve_at_same_position_conflicts(j: Journal) -> None:
     with pytest.raises(EffectConflictError):
         j.resolve("k", Accepted("m", "resolve"), expected_position=seen, reason="second")
 
-    assert j.history("k")[-1].reason == "first"
+    assert j.store.history("k")[-1].reason == "first"
 
 
 def test_resolving_unknown_key_raises(j: Journal) -> None:
@@ -272,7 +272,7 @@ def test_cleared_effect_restarts_at_first_attempt(j: Journal, clock: Clock, phas
     assert j.get_effect("k") is None
     assert list(j.effects()) == []
     assert j.unfinished() == []
-    event = j.history("k")[-1]
+    event = j.store.history("k")[-1]
     assert (event.phase, event.reason, event.position, event.at) == (
         "cleared",
         "sent by mail instead",
@@ -291,7 +291,7 @@ def test_clear_preserves_history(j: Journal) -> None:
     accept(j, "k", "second")
 
     assert phases(j, "k") == ["intent", "accepted", "cleared", "intent", "accepted"]
-    assert [e.proof for e in j.history("k") if e.phase == "accepted"] == ["first", "second"]
+    assert [e.proof for e in j.store.history("k") if e.phase == "accepted"] == ["first", "second"]
 
 
 def test_clearing_an_unknown_key_does_nothing(j: Journal) -> None:

@@ -43,7 +43,7 @@ class Badges:
 
     @property
     def admin(self) -> Admin:
-        return Admin(getattr(self.j, "sync", self.j))
+        return self.j.admin
 
     def issue(self, badge: str = "badge-1") -> None:
         self.j.append(badge, "issued", op_id="issue")

@@ -3,7 +3,7 @@
 from typing import Any
 
 from journal import Committed, Journal, NotPerformed
-from journal.admin import Admin
+from tests.support.async_adapter import blocking
 from tests.support.payouts import Payouts
 
 BY: dict[str, Any] = {"actor": "eve", "reason": "the account is open"}
@@ -13,10 +13,10 @@ REMAINING = ["pay ann", "mail ann"]
 class Desk(Payouts):
     def __init__(self, j: Journal) -> None:
         super().__init__(j)
-        self.admin = Admin(Journal(j._handle))  # `j` may be an adapter of the async API.
+        self.admin = j.admin
 
     def answer(self, event: Committed, *, resend: bool = False) -> None:
-        record = self.admin.journal.get_effect(event.effect_key("pay"))
+        record = blocking(self.j).get_effect(event.effect_key("pay"))
         assert record
         self.admin.resolve(record.key, NotPerformed("refused"), expected_position=record.position, resend=resend, **BY)
 

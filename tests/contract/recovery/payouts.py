@@ -5,7 +5,6 @@ from functools import partial
 from typing import Any
 
 from journal import Committed, Intent, Journal, NotPerformed, Settled
-from journal.admin import Admin
 from tests.support.stubs import raising
 
 MANY = 4
@@ -18,7 +17,7 @@ class Payouts:
     def __init__(self, j: Journal) -> None:
         self.j = j
         self.other = Journal(j._handle)  # `j` may be an adapter of the async API.
-        self.admin = Admin(self.other)
+        self.admin = self.other.admin
         self.paid: list[str] = []
         self.during: dict[str, Callable[[], object]] = {}
 

@@ -7,7 +7,6 @@ from functools import partial
 from typing import Any
 
 from journal import Committed, Intent, Journal, NotPerformed, Retry, Settled
-from journal.admin import Admin
 from tests.support.stubs import RecordingLogger, raising
 from tests.support.threads import BlockingStub, wait_until
 
@@ -33,7 +32,7 @@ class Payroll:
     def __init__(self, j: Journal, log: RecordingLogger) -> None:
         self.j = j
         self.log = log
-        self.admin = Admin(Journal(j._handle))  # `j` may be an adapter of the async API.
+        self.admin = j.admin
         self.bank: dict[str, Callable[[], object]] = {}
         self.asked: list[str] = []
         self.calls: list[str] = []

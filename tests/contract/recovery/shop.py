@@ -4,7 +4,7 @@ from functools import partial
 from typing import Any
 
 from journal import Committed, Intent, Journal, NotPerformed, Retry
-from journal.admin import Admin, CursorStatus
+from journal.admin import CursorStatus
 from tests.support.threads import BackgroundCall, wait_until
 
 BY: dict[str, Any] = {"actor": "eve", "reason": "wrong address"}
@@ -16,7 +16,7 @@ class Shop:
 
     def __init__(self, j: Journal) -> None:
         self.j = j
-        self.admin = Admin(Journal(j._handle))  # `j` may be an adapter of the async API.
+        self.admin = j.admin
         self.done: list[str] = []
         self.errors: dict[str, Exception] = {"mail gone": NotPerformed("550")}
 

@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from journal import Accepted, Committed, Intent, Journal, NotPerformed, Retry
-from journal.admin import Admin
 from tests.support.stubs import RecordingLogger
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
 
@@ -25,7 +24,7 @@ class Bank:
 
     def __init__(self, j: Journal, log: RecordingLogger) -> None:
         self.j = j
-        self.admin = Admin(Journal(j._handle))  # `j` may be an adapter of the async API.
+        self.admin = j.admin
         self.sent: list[str] = []
         self.errors: dict[str, Exception] = {}
         self._log = log

@@ -19,6 +19,7 @@ from journal import Committed, Intent, Journal, NotPerformed, Retry, Transaction
 from journal.admin import Admin
 from journal.errors import EffectConflictError
 from recovery import Stop
+from tests.support.async_adapter import blocking
 from tests.support.cli import json_logger
 from tests.support.threads import wait_until
 
@@ -63,11 +64,11 @@ class Payroll:
         self.j = self._open(folder / "live")
         self.j.recover("wages", intents=self.intents)
         self.j.append("opened", {}, op_id="opened")
-        self.j.backup(self._backup)
+        self.j.store.backup(self._backup)
 
     @property
     def admin(self) -> Admin:
-        return Admin(Journal(self.j._handle))  # `j` may be an adapter of the async API.
+        return self.j.admin
 
     def intents(self, event: Committed) -> list[Intent]:
         if "to" not in event.data:
@@ -306,7 +307,7 @@ def test_command_with_a_random_stream_stops_although_a_stored_row_allows_its_cha
     payroll.lose_disk()
     payroll.j.execute(pay_in_new_stream, "bob", key="may")
     payroll.confirm()
-    payroll.admin.journal._run(commit())
+    blocking(payroll.j)._run(commit())
 
     assert "another command" in payroll.refusal()
     assert payroll.paid == ["bob"]

@@ -11,7 +11,6 @@ import pytest
 import journal
 from journal import Committed, Intent, Journal, Retry, errors
 from journal._consumers import loop
-from journal.admin import Admin
 from tests.support.peer import Peer
 from tests.support.postgres import Cluster, connect, sql
 from tests.support.races import Races
@@ -65,7 +64,7 @@ def test_invalid_call_raises_and_saves_no_cursor(open_journal: Open) -> None:
     valid: dict[str, Any] = {"name": "mail", "intents": mail(print), "start": "beginning"}
     with open_journal() as j:
         j.save_cursor("audit", 0, stream="users")
-        j.compact("orders", order(j, "1"))
+        j.store.compact("orders", order(j, "1"))
         for mistake, message in mistakes:
             with pytest.raises((TypeError, ValueError), match=message):
                 j.consume(**valid | mistake)
@@ -161,8 +160,8 @@ def test_stored_error_is_redacted_and_does_not_outlive_erasure(open_journal: Ope
 
     with journal.open(path) as j:
         j.save_cursor("mail", position)
-        Admin(j).erase_stream("orders", actor="operator", reason="request")
-        j.vacuum()
+        j.admin.erase_stream("orders", actor="operator", reason="request")
+        j.store.vacuum()
     assert b"Annabel" not in (path / "data.mdb").read_bytes()
 
 
@@ -188,16 +187,16 @@ def test_backlog_costs_two_commits_per_event_and_waiting_costs_none(
 ) -> None:
     monkeypatch.setattr("journal._consumers.progress.positions.SKIP_RECORDS", 150)
     *_, last = j.append_all("orders", [(str(number), 1) for number in range(60)])
-    before = j.stats().commits
+    before = j.store.stats().commits
     consume(j, send := Stub("sent"))
     j.wait_for_cursor("mail", last.position)
     assert send.count == 60
-    assert j.stats().commits - before <= 2 * 60 + 6  # The consumer also takes its cursor, and saves it.
+    assert j.store.stats().commits - before <= 2 * 60 + 6  # The consumer also takes its cursor, and saves it.
 
     j.step("unrelated", int)
-    before = j.stats().commits
+    before = j.store.stats().commits
     j._wait(j.head(), timeout=0.3)
-    assert j.stats().commits == before
+    assert j.store.stats().commits == before
 
     for number in range(20):
         j.run_effect(("unrelated", number), int)
@@ -332,10 +331,10 @@ def test_consumer_outlasts_an_outage(new_cluster: Callable[..., Cluster]) -> Non
 def test_erased_event_does_not_keep_its_stream_from_being_reset() -> None:
     with journal.open(":memory:") as j:
         order(j, "1")
-        Admin(j).erase_stream("orders", actor="ann", reason="request")
+        j.admin.erase_stream("orders", actor="ann", reason="request")
         j.save_cursor("view", 0)  # as in a rebuild
 
-        assert j.reset("orders") == 2
+        assert j.store.reset("orders") == 2
 
 
 def test_cursor_that_is_moved_into_unsaved_progress_is_followed(j: Journal) -> None:
@@ -376,7 +375,7 @@ def test_former_owner_that_stops_leaves_the_cursor_to_the_new_one(postgres_url: 
             new_consumer.enter_context(new.consumer("mail", intents=mail(new_send)))
             new_send.wait_until_entered()
             old_send.open()
-        (cursor,) = Admin(new).status().cursors
+        (cursor,) = new.admin.status().cursors
         new_send.open()
 
     assert cursor.is_running

@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from journal import Committed, Intent, Journal, NotPerformed, Retry
-from journal.admin import Admin
 from tests.support.stubs import raising
 from tests.support.threads import wait_until
 
@@ -27,7 +26,7 @@ class Reports:
 
     def start(self) -> None:
         self.j = Journal(self._open_journal()._handle)  # `SystemExit` would end the event loop of the async adapter.
-        self.admin = Admin(self.j)
+        self.admin = self.j.admin
 
     def intents(self, event: Committed) -> list[Intent]:
         if event.op_id in self.instead:
@@ -140,7 +139,7 @@ def test_ordinary_failure_after_interruptions_is_not_stuck_while_retries_remain(
         with pytest.raises(SystemExit):
             j.recover("exports", intents=lambda _: [Intent("export", sys.exit, idempotent="forever")])
     failing = [Intent("export", lambda: 1 / 0, idempotent="forever")]
-    admin = Admin(j)
+    admin = j.admin
 
     with j.consumer("exports", intents=lambda _: failing, retry=Retry(stuck_after=100, initial=3600, maximum=3600)):
         wait_until(lambda: "ZeroDivisionError" in (admin.status().cursors[0].error or ""))

@@ -51,12 +51,12 @@ def test_lone_event_saves_its_cursor_with_its_outcome(payroll: Payroll, shared: 
 def test_lone_events_of_several_workers_take_no_commit_for_the_cursor(payroll: Payroll, shared: set[int]) -> None:
     with payroll.consumer():
         payroll.catch_up()
-        before = payroll.j.stats().commits
+        before = payroll.j.store.stats().commits
         for number in range(10):
             payroll.add(f"ann {number}")
             payroll.wait_for(f"ann {number}")
 
-        assert payroll.j.stats().commits - before == 10 * len(["event", "intent", "outcome"])
+        assert payroll.j.store.stats().commits - before == 10 * len(["event", "intent", "outcome"])
 
 
 def test_cursor_does_not_pass_an_earlier_event_that_is_running(payroll: Payroll, shared: set[int]) -> None:

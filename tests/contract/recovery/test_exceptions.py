@@ -29,7 +29,7 @@ def test_consumer_records_a_frozen_exception_as_a_refusal(j: Journal, concurrenc
         event = j.append("orders", {}, op_id="7")
         j.wait_for_cursor("payments", event.position, timeout=TIMEOUT_SECONDS)
 
-    assert j.history("charge")[-1].reason == "permanent"
+    assert j.store.history("charge")[-1].reason == "permanent"
 
 
 def test_frozen_exception_of_intents_keeps_its_type(j: Journal) -> None:

@@ -64,7 +64,7 @@ class Shop:
 
     @property
     def admin(self) -> Admin:
-        return Admin(getattr(self.j, "sync", self.j))
+        return self.j.admin
 
     @property
     def stock(self) -> list[str]:
@@ -341,7 +341,7 @@ def erase(shop: Shop, _clock: Clock) -> None:
 
 def prune(shop: Shop, clock: Clock) -> None:
     shop.recover()
-    assert shop.j.prune_effects(settled_before=clock.advance(DAY_NS)) == 3
+    assert shop.j.store.prune_effects(settled_before=clock.advance(DAY_NS)) == 3
 
 
 @pytest.mark.parametrize("delete", [erase, prune])
@@ -359,7 +359,7 @@ def test_success_stays_final_after_pruning(shop: Shop, clock: Clock) -> None:
     shop.recover()
     shop.set_stock("sold out")
     shop.recover()
-    assert shop.j.prune_effects(settled_before=clock.advance(DAY_NS)) == 4
+    assert shop.j.store.prune_effects(settled_before=clock.advance(DAY_NS)) == 4
 
     assert (shop.recover(0).stopped, shop.sent) == (None, SHIPPED)
 
@@ -367,16 +367,16 @@ def test_success_stays_final_after_pruning(shop: Shop, clock: Clock) -> None:
 @pytest.mark.parametrize("forgets", [False, True])
 def test_text_of_a_refusal_is_deleted_with_its_event(refunded: Shop, clock: Clock, forgets: bool) -> None:
     refunded.recover()
-    assert "no seats left" in str(list(refunded.j.log()))
+    assert "no seats left" in str(list(refunded.j.store.log()))
 
     if forgets:
         clock.advance(2 * DAY_NS)
-        refunded.j.forget_events("order-", older_than=DAY)
+        refunded.j.store.forget_events("order-", older_than=DAY)
     else:
         refunded.admin.erase_stream("order-1", **BY)
 
-    assert "no seats left" not in str(list(refunded.j.log()))
-    assert list(refunded.j.verify()) == []
+    assert "no seats left" not in str(list(refunded.j.store.log()))
+    assert list(refunded.j.store.verify()) == []
 
 
 def test_new_event_with_a_forgotten_id_runs_its_command(j: Journal, clock: Clock) -> None:
@@ -388,10 +388,10 @@ def test_new_event_with_a_forgotten_id_runs_its_command(j: Journal, clock: Clock
         j.recover("hooks", intents=intents)
         j.recover("hooks", intents=intents)
         clock.advance(2 * DAY_NS)
-        assert j.forget_events("hooks", older_than=DAY).events == 1
+        assert j.store.forget_events("hooks", older_than=DAY).events == 1
 
     assert [event.stream for event in j.read("log-2027")] == ["log-2027"]
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
 
 
 # Races
@@ -442,7 +442,7 @@ def test_command_stores_nothing_if_its_event_is_parked_meanwhile(shop: Shop, sto
 
 def test_command_stores_nothing_if_its_event_is_forgotten_meanwhile(shop: Shop, clock: Clock) -> None:
     def intents(event: Committed) -> Iterator[Item]:
-        assert shop.j.forget_events("order-", older_than=DAY).events == 1
+        assert shop.j.store.forget_events("order-", older_than=DAY).events == 1
         yield Execute(reserve, event.stream, name="reserve")
 
     shop.run()
@@ -468,7 +468,7 @@ class RestoredShop(Shop):
         super().__init__(open_journal(folder / "live", state=HISTORY, logger=json_logger(self.log)))
 
     def back_up(self) -> None:
-        self.j.backup(self._backup)
+        self.j.store.backup(self._backup)
 
     def restore(self) -> None:
         journal.restore(self._backup, self._path)

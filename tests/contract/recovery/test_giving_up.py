@@ -57,7 +57,7 @@ def test_door_stays_shut_if_the_badge_ends_during_an_outage(badges: Badges, idem
 
     assert (settled.stopped, settled.failed_permanently) == (None, 0)
     assert (badges.sent, badges.open_doors) == (["grant", "revoke"], set())
-    assert list(badges.j.verify()) == []
+    assert list(badges.j.store.verify()) == []
 
 
 def test_history_shows_no_attempt_for_an_effect_that_was_never_sent(badges: Badges) -> None:
@@ -65,7 +65,7 @@ def test_history_shows_no_attempt_for_an_effect_that_was_never_sent(badges: Badg
 
     badges.recover()
 
-    (entry,) = badges.j.history(grant_key())
+    (entry,) = badges.j.store.history(grant_key())
     assert (entry.phase, entry.attempt, entry.gave_up) == ("failed", 0, "Unwanted")
     with pytest.raises(EffectFailedError) as raised:
         badges.j.result(grant_key())
@@ -457,11 +457,11 @@ def test_unwanted_effect_is_finished_work(open_journal: Callable[..., Journal], 
     clock.advance(3 * 86_400 * 10**9)
 
     admin = Badges(j, clock).admin
-    assert (list(j.unfinished()), j.stats().unfinished, admin.attention(failed=True)) == ([], 0, [])
+    assert (list(j.unfinished()), j.store.stats().unfinished, admin.attention(failed=True)) == ([], 0, [])
     assert not admin.status().needs_operator
     assert log.only("effect_failed").level == "info"
-    assert j.forget_events("badge-", older_than=DAY).events == 1
-    assert (j.get_effect(grant_key()), list(j.verify())) == (None, [])
+    assert j.store.forget_events("badge-", older_than=DAY).events == 1
+    assert (j.get_effect(grant_key()), list(j.store.verify())) == (None, [])
 
 
 def test_resend_asks_the_condition_again(badges: Badges) -> None:
@@ -533,7 +533,7 @@ class RestoredBadges(Badges):
         self._path = path
         super().__init__(open_journal(folder / "live", state=HAS_ENDED, logger=json_logger(folder / "old.log")), clock)
         self.issue()
-        self.j.backup(folder / "backup")
+        self.j.store.backup(folder / "backup")
 
     def restore(self) -> None:
         journal.restore(self._folder / "backup", self._path, clock=self.clock)
@@ -579,7 +579,7 @@ def test_lost_give_up_is_recorded_again_although_its_cause_is_lost_too(
 
     assert (restored.stop_reason(), restored.sent) == (None, [])
 
-    assert [entry.gave_up for entry in restored.j.history(grant_key())] == ["Unwanted"]
+    assert [entry.gave_up for entry in restored.j.store.history(grant_key())] == ["Unwanted"]
     assert (list(restored.j.unfinished()), len(restored.handled)) == ([], has_handler)
 
 

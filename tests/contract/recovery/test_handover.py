@@ -12,7 +12,6 @@ import journal
 from journal import Committed, Intent, Journal, Retry
 from journal._log.cursors import read_row
 from journal._timers import polling
-from journal.admin import Admin
 from journal.errors import InvalidOperationError
 from journal.testing import ManualClock
 from journal.values.admin import CursorStatus
@@ -43,7 +42,7 @@ def consumer(j: Journal, send: Callable[[str], object], **options: Any) -> conte
 
 
 def status_of(j: Journal, name: str = "mail") -> CursorStatus:
-    return next(each for each in Admin(getattr(j, "sync", j)).status().cursors if each.name == name)
+    return next(each for each in j.admin.status().cursors if each.name == name)
 
 
 @pytest.fixture
@@ -75,7 +74,7 @@ def test_new_release_serves_a_new_event_type_while_the_old_one_still_runs(
         j.wait_for_cursor("mail", shipped.position)
         j.wait_for_cursor("orders", shipped.position)
 
-        assert not Admin(getattr(j, "sync", j)).status().needs_operator
+        assert not j.admin.status().needs_operator
     assert old.expect("sent")["op_id"] == "ordered"
     assert sent == ["shipped"]
     assert applied[-1] == shipped.position
@@ -180,7 +179,7 @@ def test_new_release_fires_a_timer_as_soon_as_an_old_one_has_failed_at_it(
     with consumer(new, sent.append):
         wait_until(lambda: sent)  # The new release has polled the timers.
         old_clock.advance(timedelta(seconds=2))
-        old.fire_timers()
+        old.admin.fire_timers()
         assert new.timers()[0].state == "failing"
         new_clock.advance(timedelta(seconds=2))
 

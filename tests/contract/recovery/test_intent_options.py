@@ -78,7 +78,7 @@ def test_permanent_failure_is_passed_again_after_pruning_and_a_deployment(
         order(j, "bad")
         last = order(j, "good")
         first = j.recover(intents=intents, concurrency=concurrency)
-        assert j.prune_effects(settled_before=time.time_ns()) == 2
+        assert j.store.prune_effects(settled_before=time.time_ns()) == 2
 
     shop.options = {"idempotent": False if idempotent else "forever"}
     second = open_journal().recover(intents=intents, concurrency=concurrency)
@@ -92,7 +92,7 @@ def test_permanent_failure_allows_compaction(j: Journal) -> None:
     position = order(j, "bad")
     j.recover(intents=Shop().intents)
 
-    assert j.compact("orders", position) == position
+    assert j.store.compact("orders", position) == position
 
 
 def test_decline_that_was_not_recorded_does_not_ship(j: Journal) -> None:

@@ -9,7 +9,6 @@ import pytest
 from journal import Committed, EffectUnresolvedError, Intent, Journal, JournalError, NotPerformed, Refused, Retry
 from journal._format.tables import TIMER_HOOKS, TIMER_LISTS
 from journal._storage import Write
-from journal.admin import Admin
 from journal.errors import CorruptRecordError, JournalBusyError
 from tests.support.stubs import Boom, RecordingLogger, Stub, raising
 from tests.support.threads import wait_until
@@ -103,7 +102,7 @@ def test_failed_resend_is_reported_once(j: Journal, errors: list[BaseException])
     event = j.append("orders", "placed", op_id="parked")
     mail = Intent("mail", raising(NotPerformed()), idempotent=False)
     j.recover("mail", intents=lambda _: [mail], start="beginning")
-    admin = Admin(Journal(j._handle))
+    admin = j.admin
     admin.park_event("mail", event.position, actor="ann", reason="no address")
     admin.retry_consumer("mail", position=event.position, actor="ann", reason="found the address")
 
@@ -149,10 +148,10 @@ def test_each_failure_of_a_timer_is_reported(
     j.schedule("ann", "expired", op_id="1", after=timedelta(0))
     j.schedule("bob", "reminded", op_id="1", after=timedelta(0))
 
-    assert (j.fire_timers(), len(errors)) == (1, 1)
-    assert (j.fire_timers(), len(errors)) == (0, 2)
+    assert (j.admin.fire_timers(), len(errors)) == (1, 1)
+    assert (j.admin.fire_timers(), len(errors)) == (0, 2)
     rejected.clear()
-    assert (j.fire_timers(), len(errors)) == (1, 2)
+    assert (j.admin.fire_timers(), len(errors)) == (1, 2)
     assert all(isinstance(origin(error), error_type) for error in errors)
 
 
@@ -161,11 +160,11 @@ def test_refused_timer_is_no_longer_reported_once_its_stream_has_changed(
 ) -> None:
     j = open_journal(validate=Stub(Refused("already paid"), None), on_error=errors.append)
     j.schedule("ann", "expired", op_id="1", after=timedelta(0))
-    j.fire_timers()
+    j.admin.fire_timers()
 
     j.append("ann", "shipped", op_id="2")
 
-    assert (j.fire_timers(), len(errors)) == (0, 1)
+    assert (j.admin.fire_timers(), len(errors)) == (0, 1)
 
 
 @pytest.mark.parametrize("key", [TIMER_LISTS + b"ann", TIMER_HOOKS], ids=["one stream", "all streams"])

@@ -9,7 +9,6 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal
-from journal.admin import Admin
 from tests.support.cli import json_logger
 
 
@@ -20,7 +19,7 @@ class Shop:
         self.logs = [folder / "old.log"]
         self.sent: list[str] = []
         live = open_journal(folder / "live", logger=json_logger(self.logs[0]))
-        live.backup(folder / "backup")
+        live.store.backup(folder / "backup")
         for order in "abc":
             live.append("orders", {}, op_id=order)
         live.recover(0, intents=lambda event: self.intents(event)[:1])
@@ -41,7 +40,7 @@ class Shop:
         self.j.append("orders", {}, op_id=op_id)
 
     def release(self) -> None:
-        Admin(getattr(self.j, "sync", self.j)).release(["orders"], actor="ann", reason="the others are gone")
+        self.j.admin.release(["orders"], actor="ann", reason="the others are gone")
 
     def stops_at(self, **options: Any) -> object:
         stop = self.j.recover(0, **{"intents": self.intents} | options).stopped

@@ -8,6 +8,7 @@ import pytest
 from journal import Committed, Intent, NotPerformed
 from journal._consumers.loop import Consumer
 from tests.contract.recovery.payroll import BY, QUICK, Payroll
+from tests.support.async_adapter import blocking
 from tests.support.postgres import connect
 from tests.support.races import Races
 from tests.support.stubs import Clock, RecordingLogger
@@ -114,7 +115,7 @@ def test_paused_recover_does_not_call_an_enqueued_event_settled(facade: Any, pos
         payroll.recover()
         pause(payroll)
         with connection.transaction():
-            payroll.admin.journal.enqueue(connection, "ann", {}, op_id="ann 1")
+            blocking(payroll.j).enqueue(connection, "ann", {}, op_id="ann 1")
 
         assert payroll.recover().stopped
 
@@ -131,7 +132,7 @@ def test_paused_consumer_drains_the_outbox(facade: Any, postgres_url: str, concu
         with payroll.consumer(concurrency=concurrency):
             for wage in ("ann 1", "ann 2"):
                 with connection.transaction():
-                    payroll.admin.journal.enqueue(connection, "ann", {}, op_id=wage)
+                    blocking(payroll.j).enqueue(connection, "ann", {}, op_id=wage)
                 wait_until(lambda: not payroll.admin.outbox())
 
         assert ([event.op_id for event in j.read("ann")], payroll.calls) == (["ann 1", "ann 2"], [])

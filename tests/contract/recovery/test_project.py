@@ -128,7 +128,7 @@ def test_emptied_read_model_that_cannot_be_rebuilt_is_not_current(j: Journal) ->
     view = View()
     view.start(j)
     j.wait_for_cursor("view", last.position)
-    j.compact("s", first.position)
+    j.store.compact("s", first.position)
 
     view.clear()
     wait_until(lambda: j.cursor("view") == 0)
@@ -172,7 +172,7 @@ def test_apply_that_stores_no_checkpoint_is_not_repeated(open_journal: Callable[
 def test_checkpoint_that_a_restore_lost_fails_until_a_rebuild(
     j: Journal, open_journal: Callable[..., Journal], tmp_path: Path
 ) -> None:
-    j.backup(tmp_path / "backup")
+    j.store.backup(tmp_path / "backup")
     lost = j.append("s", 1, op_id="lost")
     view = View(j.read())
     restored = open_journal(tmp_path / "backup", logger=(log := RecordingLogger()))

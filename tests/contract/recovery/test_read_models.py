@@ -27,7 +27,6 @@ from journal.errors import (
     JournalClosedError,
     JournalUsageError,
 )
-from tests.support.async_adapter import admin_of
 from tests.support.races import Races
 from tests.support.read_models import catch_up, rebuild, running, status, wait_for_error
 from tests.support.stubs import Clock, RecordingLogger, Stub
@@ -137,11 +136,11 @@ def test_failure_is_reported_at_its_commit_and_a_fix_catches_up(j: Journal, shop
         j.wait_for_cursor("sales", before)
         failed = wait_for_error(j, "a sale of nothing")
         with pytest.raises(ValueError, match="is running"):
-            admin_of(j).move_cursor("sales", None, actor="eve", reason="unused")
+            j.admin.move_cursor("sales", None, actor="eve", reason="unused")
     assert (failed.kind, failed.op_id, failed.is_running) == ("read_model", "first half", True)
     assert shop.rows() == [1, 2]
     with pytest.raises(ValueError, match="is a read model"):
-        admin_of(j).move_cursor("sales", "end", actor="eve", reason="stuck")
+        j.admin.move_cursor("sales", "end", actor="eve", reason="stuck")
 
     catch_up(shop.model(), j)
     assert (shop.rows(), status(j).error) == ([1, 2, 3, 0, 4], None)
@@ -153,7 +152,7 @@ def test_operator_can_end_the_backoff(j: Journal, shop: Shop) -> None:
 
     with running(shop.model(function), j, retry=Retry(initial=3600, maximum=3600)):
         wait_for_error(j, "a bug")
-        assert admin_of(j).retry_consumer("sales", actor="eve", reason="fixed")
+        assert j.admin.retry_consumer("sales", actor="eve", reason="fixed")
         j.wait_for_cursor("sales", position)
 
 
@@ -447,9 +446,9 @@ def test_rebuild_that_needs_deleted_events_raises_and_keeps_the_rows(
     position = shop.sell(j, 1, 2)
     catch_up(shop.model(), j)
     if is_race:
-        races.before(Checkpoints, "_rewind", lambda: j.compact("till", position))
+        races.before(Checkpoints, "_rewind", lambda: j.store.compact("till", position))
     else:
-        j.compact("till", position)
+        j.store.compact("till", position)
 
     with pytest.raises(CompactedCursorError, match="deleted events of stream 'till'"):
         start(shop.model(version=2), j)
@@ -462,7 +461,7 @@ def test_rebuild_that_needs_deleted_events_raises_and_keeps_the_rows(
 
 def test_model_of_one_stream_starts_and_rebuilds_after_another_was_compacted(j: Journal, shop: Shop) -> None:
     shop.sell(j, 1)
-    j.compact("clicks", shop.sell(j, 98, stream="clicks"))
+    j.store.compact("clicks", shop.sell(j, 98, stream="clicks"))
     with pytest.raises(CompactedCursorError):
         catch_up(shop.model(), j)
     assert j.cursors() == []
@@ -470,7 +469,7 @@ def test_model_of_one_stream_starts_and_rebuilds_after_another_was_compacted(j: 
     sales = shop.model(stream="till")
     catch_up(sales, j)
     rebuild(sales, j)
-    j.compact("clicks", shop.sell(j, 99, stream="clicks"))
+    j.store.compact("clicks", shop.sell(j, 99, stream="clicks"))
     catch_up(sales, j)
 
     assert shop.rows() == [1]
@@ -482,7 +481,9 @@ def forget_webhooks(j: Journal, clock: Clock, *, with_streams: bool = False) -> 
     j.save_cursor("webhooks", j.head())
     for _ in range(1 + with_streams):
         clock.advance(2 * HOUR_NS)
-        j.forget_events("webhook-", older_than=timedelta(hours=1), with_streams=with_streams, past_read_models=True)
+        j.store.forget_events(
+            "webhook-", older_than=timedelta(hours=1), with_streams=with_streams, past_read_models=True
+        )
 
 
 @pytest.mark.parametrize("deletion", ["compact", "forget", "forget with streams"])
@@ -491,7 +492,7 @@ def test_model_is_added_and_rebuilt_past_deleted_events(j: Journal, shop: Shop, 
     shop.sell(j, 1)
     last = shop.sell(j, 98, 99, stream="webhook-1")
     if deletion == "compact":
-        j.compact("webhook-1", last)
+        j.store.compact("webhook-1", last)
     else:
         forget_webhooks(j, clock, with_streams=deletion == "forget with streams")
     with pytest.raises(CompactedCursorError, match=r"stream 'webhook-.*past_compacted="):
@@ -512,7 +513,7 @@ def test_model_is_added_and_rebuilt_past_deleted_events(j: Journal, shop: Shop, 
 @pytest.mark.parametrize("stream", [None, "webhook-1"])
 def test_cursor_passes_compacted_events_at_the_end_and_stays_there(j: Journal, shop: Shop, stream: str | None) -> None:
     last = shop.sell(j, 98, 99, stream="webhook-1")
-    j.compact("webhook-1", last)
+    j.store.compact("webhook-1", last)
     catch_up(shop.model(stream=stream, past_compacted=["webhook-"]), j)
     assert j.cursor("sales") == last
 
@@ -523,7 +524,7 @@ def test_cursor_passes_compacted_events_at_the_end_and_stays_there(j: Journal, s
 
 
 def test_failure_after_compacted_events_is_reported_and_can_be_retried(j: Journal, shop: Shop) -> None:
-    j.compact("webhook-1", shop.sell(j, 99, stream="webhook-1"))
+    j.store.compact("webhook-1", shop.sell(j, 99, stream="webhook-1"))
     position = shop.sell(j, 1)
     sales = shop.model(Stub(ValueError("a bug"), None), past_compacted=["webhook-"])
 
@@ -531,7 +532,7 @@ def test_failure_after_compacted_events_is_reported_and_can_be_retried(j: Journa
         assert wait_for_error(j, "a bug").position == position
         with pytest.raises(TimeoutError):
             j.wait_for_cursor("sales", position, timeout=0.01)
-        assert admin_of(j).retry_consumer("sales", actor="eve", reason="fixed")
+        assert j.admin.retry_consumer("sales", actor="eve", reason="fixed")
         j.wait_for_cursor("sales", position)
 
 
@@ -565,7 +566,7 @@ def test_cursor_goes_back_if_restored_tables_lack_only_forgotten_events(j: Journ
 
 def test_erasure_waits_for_the_read_model_and_a_rebuild_omits_its_events(j: Journal, shop: Shop, races: Races) -> None:
     def erase() -> None:
-        admin_of(j).erase_stream("ann", actor="eve", reason="asked")
+        j.admin.erase_stream("ann", actor="eve", reason="asked")
 
     shop.sell(j, 1)
     shop.sell(j, 2, stream="ann")
@@ -586,7 +587,7 @@ def test_deleted_cursor_returns_unless_its_events_are_gone(j: Journal, shop: Sho
     shop.sell(j, 2)
     catch_up(shop.model(insert_tenfold), j)
     j.delete_cursor("sales")
-    j.compact("till", shop.sell(j, 3))
+    j.store.compact("till", shop.sell(j, 3))
 
     with pytest.raises(CompactedCursorError):
         catch_up(shop.model(), j)
@@ -602,7 +603,7 @@ def test_tables_with_events_that_a_restore_lost_are_kept_until_a_rebuild(
     j: Journal, open_journal: Open, shop: Shop, tmp_path: Path, version: int
 ) -> None:
     shop.sell(j, 1)
-    j.backup(tmp_path / "backup")
+    j.store.backup(tmp_path / "backup")
     lost = shop.sell(j, 2)
     catch_up(shop.model(), j)
     restored = open_journal(tmp_path / "backup")
@@ -624,7 +625,7 @@ def test_restore_that_loses_none_of_its_events_needs_no_rebuild(
     j: Journal, open_journal: Open, shop: Shop, tmp_path: Path
 ) -> None:
     shop.sell(j, 1)
-    j.backup(tmp_path / "backup")
+    j.store.backup(tmp_path / "backup")
     shop.sell(j, 99, stream="clicks")
     catch_up(shop.model(stream="till"), j)
     restored = open_journal(tmp_path / "backup")
@@ -650,7 +651,7 @@ def test_restored_database_blocks_compaction_until_it_has_caught_up(
     with running(shop.model(), j):
         assert j.cursor("sales") == (first if has_backup else 0)
         with pytest.raises(InvalidCompactionError, match="sales"):
-            j.compact("till", last)
+            j.store.compact("till", last)
         first_round.open()
         j.wait_for_cursor("sales", last)
     assert shop.rows() == [1, 2]
@@ -694,7 +695,7 @@ def test_running_model_stops_at_a_checkpoint_that_has_become_unusable(
     position = shop.sell(j, 1)
     with running(shop.model(), j):
         j.wait_for_cursor("sales", position)
-        j.compact("till", position)
+        j.store.compact("till", position)
         shop.execute(change)
         shop.sell(j, 2)
         failed = wait_for_error(j, problem)
@@ -706,7 +707,7 @@ def test_event_that_the_database_has_lost_cannot_be_erased_once_it_was_read_agai
 ) -> None:
     def try_to_erase() -> None:
         with contextlib.suppress(InvalidCompactionError):
-            admin_of(j).erase_stream("till", actor="eve", reason="asked")
+            j.admin.erase_stream("till", actor="eve", reason="asked")
 
     monkeypatch.setattr(SqlProjection, "_idle_seconds", 0.01)
     with running(shop.model(), j):
@@ -831,4 +832,4 @@ def test_erasure_names_the_remedy_for_a_failing_read_model(j: Journal, shop: Sho
         wait_for_error(j, "a bug")
 
     with pytest.raises(InvalidCompactionError, match="failing read model, deploy a fix"):
-        admin_of(j).erase_stream("till", actor="eve", reason="asked")
+        j.admin.erase_stream("till", actor="eve", reason="asked")

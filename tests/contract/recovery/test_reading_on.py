@@ -11,7 +11,6 @@ from journal import Committed, Intent, Journal, NotPerformed, Retry
 from journal._consumers.concurrent import coordinator
 from journal._consumers.events.concurrent_source import ConcurrentSource
 from journal._consumers.progress.ownership import OwnedCursor
-from journal.admin import Admin
 from recovery.halts import Halt, Halts
 from recovery.workers import Workers
 from tests.support.postgres import connect
@@ -30,7 +29,7 @@ class Bank:
     def __init__(self, j: Journal, log: RecordingLogger, patch: pytest.MonkeyPatch) -> None:
         self.j = j
         self.log = log
-        self.admin = Admin(Journal(j._handle))  # `j` may be an adapter of the async API.
+        self.admin = j.admin
         self.read: list[str] = []
         self.sent: list[str] = []
         self.during: dict[str, Callable[[], object]] = {}

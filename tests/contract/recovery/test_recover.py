@@ -1057,7 +1057,7 @@ def test_recovery_writes_an_intent_and_an_outcome_for_each_effect(j: Journal) ->
     j.recover(0, intents=lambda c: [effect((c.data, n)) for n in (1, 2)])
 
     keys = [(name, n) for name in "abc" for n in (1, 2)]
-    positions = [[e.position for e in j.history(key)] for key in keys]
+    positions = [[e.position for e in j.store.history(key)] for key in keys]
     assert positions == [[4, 5], [6, 7], [8, 9], [10, 11], [12, 13], [14, 15]]
 
 
@@ -1065,7 +1065,7 @@ def test_recovery_writes_an_intent_and_an_outcome_for_each_effect(j: Journal) ->
 @pytest.mark.parametrize("per_operation", [1, 3])
 def test_outcome_shares_a_commit_only_within_its_event(j: Journal, reconcile: Any, per_operation: int) -> None:
     append(j, *range(6))
-    before = j.stats().commits
+    before = j.store.stats().commits
 
     settled = j.recover(
         0,
@@ -1073,7 +1073,7 @@ def test_outcome_shares_a_commit_only_within_its_event(j: Journal, reconcile: An
     )
 
     assert settled.ran == 6 * per_operation
-    assert j.stats().commits - before == 6 * (per_operation + 1)
+    assert j.store.stats().commits - before == 6 * (per_operation + 1)
 
 
 # Restarts

@@ -10,7 +10,7 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal, NotPerformed, Settled
-from journal.admin import Admin, CursorStatus
+from journal.admin import CursorStatus
 from journal.errors import CompactedCursorError
 from tests.support.stubs import Clock, RecordingLogger, Stub
 from tests.support.threads import BackgroundCall, wait_until
@@ -25,7 +25,7 @@ class Mailer:
     def __init__(self, j: Journal) -> None:
         self.j = j
         self.other = Journal(j._handle)  # `j` may be an adapter of the async API.
-        self.admin = Admin(self.other)
+        self.admin = self.other.admin
         self.sent: list[str] = []
         self.before: dict[str, Callable[[], object]] = {}
         self.declared: dict[str, Any] = {"idempotent": False}
@@ -113,7 +113,7 @@ def test_parked_event_outlasts_a_rewind_and_runs_on_request(mailer: Mailer) -> N
 def test_retry_fails_once_it_has_ended_three_programs(path: Path, exits: int, result: str) -> None:
     with journal.open(path) as j:
         position = Mailer(j).park_order("ann")
-        Admin(j).retry_consumer("mails", position=position, **BY)
+        j.admin.retry_consumer("mails", position=position, **BY)
 
     def leave(_: Committed) -> list[Intent]:
         raise SystemExit
@@ -257,7 +257,7 @@ def test_new_name_runs_nothing_in_a_journal_with_a_history(mailer: Mailer, clock
     else:
         mailer.recover(0, intents=lambda _: [Intent("old key", lambda: None, idempotent=False)])
     if history == "pruned effect":
-        mailer.j.prune_effects(settled_before=clock.advance())
+        mailer.j.store.prune_effects(settled_before=clock.advance())
 
     with pytest.raises(ValueError, match="Pass start="):
         mailer.recover()
@@ -296,7 +296,7 @@ def test_restored_cursor_waits_for_the_confirmation(
     (ann,) = mailer.order("ann")
     mailer.recover()
     mailer.order("bob")
-    mailer.j.backup(tmp_path / "backup")
+    mailer.j.store.backup(tmp_path / "backup")
     mailer.recover()
     journal.restore(tmp_path / "backup", tmp_path / "restored")
     restored = Mailer(open_journal(tmp_path / "restored"))
@@ -348,7 +348,7 @@ def test_overtaken_call_continues_after_the_events_that_were_forgotten(mailer: M
     def overtake() -> None:
         mailer.other.recover("mails", intents=mailer.intents)
         clock.advance(3 * 86_400 * 10**9)
-        mailer.other.forget_events("bob", older_than=timedelta(days=2))
+        mailer.other.store.forget_events("bob", older_than=timedelta(days=2))
         mailer.order("cy")
 
     settled = mailer.recover_around(overtake)
@@ -370,7 +370,7 @@ def test_overtaken_call_raises_the_error_of_its_own_function(mailer: Mailer) -> 
 def test_call_raises_if_its_saved_cursor_is_before_a_compacted_event(mailer: Mailer) -> None:
     mailer.recover()
     (position,) = mailer.order("ann")
-    mailer.j.compact("ann", position, past_cursors=["mails"])
+    mailer.j.store.compact("ann", position, past_cursors=["mails"])
 
     with pytest.raises(CompactedCursorError):
         mailer.recover()

@@ -105,13 +105,13 @@ def test_exception_from_intents_names_its_operation(j: Journal, intents: Any) ->
 def test_commit_is_shared_across_a_settled_effect(j: Journal) -> None:
     j.append("orders", 1, op_id="1")
     accept(j, "mail")
-    before = j.stats().commits
+    before = j.store.stats().commits
 
     settled = j.recover(
         intents=lambda _: [Intent(key, Stub("id"), reconcile=unused()) for key in ("charge", "mail", "ship")]
     )
 
-    assert (settled.ran, j.stats().commits - before) == (2, 3)
+    assert (settled.ran, j.store.stats().commits - before) == (2, 3)
 
 
 def test_cleared_effect_runs_again_after_an_effect_of_the_same_operation(j: Journal) -> None:

@@ -31,7 +31,7 @@ class LoggingAgency(Agency):
         self.order()
 
     def back_up(self) -> None:
-        self.j.backup(self._backup)
+        self.j.store.backup(self._backup)
 
     def restore(self) -> None:
         journal.restore(self._backup, self._path)
@@ -80,7 +80,7 @@ def test_handled_failure_is_recorded_again_without_asking_the_provider(
     assert [error.reason for error in agency.handled] == [original.reason]
     status = agency.admin.status()
     assert (status.needs_operator, status.lost_effects) == (False, 0)
-    assert list(agency.j.verify()) == []
+    assert list(agency.j.store.verify()) == []
 
 
 @pytest.mark.parametrize("was_handled, reason", [(True, "conflict"), (False, None)])
@@ -247,4 +247,4 @@ def test_logged_late_success_raises_the_alarm_and_sends_no_tickets(agency: Loggi
 
     assert (agency.stop_reason(), agency.requests) == (None, [])
     assert [each.effect.record.reason for each in agency.admin.duplicates()] == ([] if is_refunded else ["handled"])
-    assert list(agency.j.verify()) == []
+    assert list(agency.j.store.verify()) == []

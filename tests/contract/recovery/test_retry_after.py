@@ -12,7 +12,6 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal, Retry, RetryAfter
-from journal.admin import Admin
 from journal.testing import ManualClock
 from tests.support.postgres import connect
 from tests.support.receipts import status_of, wait_until_stuck
@@ -115,7 +114,7 @@ def test_operator_ends_the_delay(open_journal: Open) -> None:
     plain = Journal(j._handle)  # `j` may be an adapter of the async API.
     wait_until_stuck(plain, "failed")
 
-    assert Admin(plain).retry_consumer("receipts", actor="eve", reason="the quota was raised")
+    assert plain.admin.retry_consumer("receipts", actor="eve", reason="the quota was raised")
 
     j.wait_for_cursor("receipts", position)
     assert len(mailer.called_at) == 2
@@ -168,7 +167,7 @@ def test_remembered_delay_ends_early(open_journal: Open, cause: str) -> None:
     j.recover("receipts", intents=mailer.intents)
 
     if cause == "retry":
-        Admin(Journal(j._handle)).retry_consumer("receipts", actor="eve", reason="the quota was raised")
+        j.admin.retry_consumer("receipts", actor="eve", reason="the quota was raised")
     elif cause == "final effect":
         j.recover(0, intents=mailer.intents)
     else:
@@ -180,7 +179,7 @@ def test_remembered_delay_ends_early(open_journal: Open, cause: str) -> None:
 
 def test_queued_retry_runs_during_the_delay_and_does_not_end_it(open_journal: Open) -> None:
     j = open_journal()
-    admin = Admin(Journal(j._handle))
+    admin = j.admin
     mailers = {"parked": Mailer(3600), "delayed": Mailer(3600)}
     parked = j.append("orders", 1, op_id="parked").position
     j.append("orders", 2, op_id="delayed")
@@ -311,7 +310,7 @@ def test_consumer_whose_processes_die_is_not_crashing_during_the_delay(tmp_path:
         import journal, journal.admin, os, sys, time
         j = journal.open(sys.argv[1], clock=lambda: {clock()})
         with j.consumer("receipts", intents=lambda event: os._exit(1)):
-            while not journal.admin.Admin(j).status().cursors[0].is_running:
+            while not j.admin.status().cursors[0].is_running:
                 time.sleep(0.01)
             os._exit(0)
     """

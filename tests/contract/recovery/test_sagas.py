@@ -12,6 +12,7 @@ import pytest
 import journal
 from journal import Accepted, Committed, EffectFailedError, Intent, Journal, NotPerformed, Retry, Uncertain
 from journal.errors import EffectConflictError, InvalidCompactionError
+from tests.support.async_adapter import blocking
 from tests.support.stubs import Boom, Clock, Stub
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
 from tests.support.trips import BY, COMPENSATED, COMPLETED, Agency, Declined, key
@@ -298,12 +299,12 @@ def test_handled_failure_is_finished_work(agency: Agency, clock: Clock) -> None:
 
     assert not agency.admin.status().needs_operator
     assert agency.admin.attention() == agency.admin.attention(failed=True) == []
-    assert (agency.j.unfinished(), agency.j.stats().unfinished) == ([], 0)
-    assert list(agency.j.verify()) == []
+    assert (agency.j.unfinished(), agency.j.store.stats().unfinished) == ([], 0)
+    assert list(agency.j.store.verify()) == []
 
     clock.advance(2 * 86_400 * 10**9)
-    assert agency.j.forget_events("", older_than=DAY).events == 1
-    assert (agency.j.stats().unfinished, list(agency.j.verify())) == (0, [])
+    assert agency.j.store.forget_events("", older_than=DAY).events == 1
+    assert (agency.j.store.stats().unfinished, list(agency.j.store.verify())) == (0, [])
 
 
 def test_operators_reason_does_not_make_a_failure_handled(agency: Agency) -> None:
@@ -312,7 +313,7 @@ def test_operators_reason_does_not_make_a_failure_handled(agency: Agency) -> Non
 
     agency.j.resolve(key("charge"), NotPerformed("no"), expected_position=position, reason="handled")
 
-    assert len(agency.j.unfinished()) == agency.j.stats().unfinished == 1
+    assert len(agency.j.unfinished()) == agency.j.store.stats().unfinished == 1
 
 
 @with_each_consumer
@@ -436,15 +437,15 @@ def test_failed_compensation_keeps_its_event_until_that_is_dismissed(agency: Age
     agency.recover()
     clock.advance(2 * 86_400 * 10**9)
 
-    assert agency.j.forget_events("", older_than=DAY, past_failures=True).events == 0
+    assert agency.j.store.forget_events("", older_than=DAY, past_failures=True).events == 0
     with pytest.raises(InvalidCompactionError, match="compensation that has failed"):
-        agency.j.compact("trip-1", 1)
+        agency.j.store.compact("trip-1", 1)
 
     assert agency.admin.dismiss_event("trips", 1, **BY)
     assert not agency.admin.status().needs_operator
-    agency.j.compact("trip-1", 1)
+    agency.j.store.compact("trip-1", 1)
     assert not agency.admin.status().needs_operator
-    assert agency.j.forget_events("", older_than=DAY).events == 1
+    assert agency.j.store.forget_events("", older_than=DAY).events == 1
 
 
 def test_compensation_that_has_failed_for_another_caller_stops_the_event(agency: Agency) -> None:
@@ -507,7 +508,7 @@ def test_prepended_intent_that_fails_does_not_lose_the_compensations(agency: Age
 def test_failed_effect_that_is_no_longer_yielded_is_an_orphan_on_the_same_handle(
     agency: Agency, concurrency: int
 ) -> None:
-    j = agency.admin.journal
+    j = blocking(agency.j)
 
     def refund(event: Committed) -> Iterator[Intent]:
         if "refunded" not in [each.data for each in j.read(event.stream)]:

@@ -57,7 +57,7 @@ def test_dead_tenant_that_is_given_up_no_longer_holds_up_the_compaction_of_other
     with tenants.running():
         tenants.wait_for(blocked=1, deferred=5)
         with pytest.raises(InvalidCompactionError):
-            tenants.j.compact("bob", tenants.at["bob-1"])
+            tenants.j.store.compact("bob", tenants.at["bob-1"])
         assert give_up(tenants, dry_run=True) == (5, 0, 0)
         assert not tenants.status().actions
 
@@ -65,8 +65,8 @@ def test_dead_tenant_that_is_given_up_no_longer_holds_up_the_compaction_of_other
 
         tenants.catch_up()
         assert {each.action for each in tenants.status().actions} == {"dismiss"}
-        tenants.j.compact("bob", tenants.at["bob-1"])
-        tenants.j.compact("ann", tenants.at["ann-5"])
+        tenants.j.store.compact("bob", tenants.at["bob-1"])
+        tenants.j.store.compact("ann", tenants.at["ann-5"])
     assert tenants.sent == ["bob-1"]
     assert tenants.j.get_effect(("ann", 1, "ann-2", "post")) is None
 

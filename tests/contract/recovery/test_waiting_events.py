@@ -19,6 +19,7 @@ from journal._log.cursors import cursor_key, read_row
 from journal._storage import encode, scan_all
 from recovery.halts import Halts
 from tests.contract.recovery.payroll import BY, HOUR, QUICK, Declined, Payroll
+from tests.support.async_adapter import blocking
 from tests.support.races import Races
 from tests.support.rows import commit
 from tests.support.stubs import Clock, RecordingLogger, Stub, raising
@@ -28,7 +29,7 @@ READERS = ["recover", "one worker", "several workers"]
 
 
 def stored_rows(payroll: Payroll) -> list[bytes]:
-    return [row.value for row in scan_all(payroll.admin.journal._store, WAITING)]
+    return [row.value for row in scan_all(blocking(payroll.j)._store, WAITING)]
 
 
 def finish(payroll: Payroll, reader: str, **options: Any) -> None:
@@ -312,13 +313,13 @@ def test_forward_move_counts_and_skips_only_the_waiting_events(payroll: Payroll)
 @pytest.mark.lmdb
 def test_backup_keeps_which_events_wait(payroll: Payroll, open_journal: Callable[..., Journal], tmp_path: Path) -> None:
     payroll.block_ann()
-    payroll.j.backup(tmp_path / "backup")
+    payroll.j.store.backup(tmp_path / "backup")
     journal.restore(tmp_path / "backup", tmp_path / "restored")
     restored = Payroll(open_journal(tmp_path / "restored"), payroll.log)
     restored.options["reconcile"] = raising(NotPerformed("not found"))
     restored.j.confirm_restored(without_logs=True)
 
-    assert list(restored.j.verify()) == []
+    assert list(restored.j.store.verify()) == []
     restored.recover(on_uncertain="continue")
 
     assert restored.asked == ["ann 1", "ann 2"]
@@ -336,11 +337,11 @@ def test_backup_keeps_which_events_wait(payroll: Payroll, open_journal: Callable
 )
 def test_verify_finds_a_malformed_row(payroll: Payroll, key: bytes, value: bytes) -> None:
     payroll.block_ann()
-    assert list(payroll.j.verify()) == []
+    assert list(payroll.j.store.verify()) == []
 
-    commit(payroll.admin.journal, rows=[(key, value)])
+    commit(blocking(payroll.j), rows=[(key, value)])
 
-    assert len(list(payroll.j.verify())) == 1
+    assert len(list(payroll.j.store.verify())) == 1
 
 
 @pytest.mark.parametrize("facade", ["sync"], indirect=True)
@@ -349,7 +350,7 @@ def test_recover_starts_again_if_the_rows_are_deleted_while_it_reads_them(
     payroll: Payroll, races: Races, step: str
 ) -> None:
     def save_as_the_previous_version() -> None:
-        j = payroll.admin.journal
+        j = blocking(payroll.j)
         row = read_row(j._store, "wages")
         assert row
         commit(j, rows=[(cursor_key("wages"), encode(replace(row, read_through=None)))])
@@ -436,7 +437,7 @@ def test_answer_for_an_effect_that_a_resend_has_passed_sends_it_again(
 
     def answer() -> None:
         # `payroll.j` may need the event loop, which is blocked during the race.
-        position = payroll.admin.journal.history("ann 1")[-1].position
+        position = payroll.j.store.history("ann 1")[-1].position
         payroll.admin.resolve("ann 1", NotPerformed("no trace"), expected_position=position, resend=True, **BY)
 
     payroll.options["on_uncertain"] = "continue"
@@ -537,7 +538,7 @@ def test_retry_that_was_marked_as_failed_holds_its_stream_without_attempts(payro
         elif action == "dismiss":
             payroll.admin.dismiss_event("wages", position, **BY)
         else:
-            payroll.j.compact("ann", position, past_cursors=["wages"])
+            payroll.j.store.compact("ann", position, past_cursors=["wages"])
         payroll.wait_for("ann 2")
 
     assert payroll.paid[1:] == (["ann 1", "ann 2"] if action == "retry" else ["ann 2"])
@@ -770,7 +771,7 @@ def test_park_needs_force_only_for_the_events_own_doubt(payroll: Payroll) -> Non
 @pytest.mark.parametrize("removal", ["erase", "reset"])
 def test_blocked_stream_keeps_only_its_own_events_from_being_removed(payroll: Payroll, removal: str) -> None:
     def remove(stream: str) -> object:
-        return payroll.j.reset(stream) if removal == "reset" else payroll.admin.erase_stream(stream, **BY)
+        return payroll.j.store.reset(stream) if removal == "reset" else payroll.admin.erase_stream(stream, **BY)
 
     payroll.block_ann()
 
@@ -805,7 +806,7 @@ def test_compaction_cannot_pass_a_cursor_with_waiting_events(payroll: Payroll, p
     payroll.block_ann()
 
     with pytest.raises(errors.InvalidCompactionError, match="has events that wait"):
-        payroll.j.compact("bob", payroll.positions["bob 2"], past_cursors=past_cursors)
+        payroll.j.store.compact("bob", payroll.positions["bob 2"], past_cursors=past_cursors)
 
 
 @pytest.mark.parametrize("is_running", [False, True])
@@ -819,7 +820,7 @@ def test_waiting_event_that_the_previous_version_has_compacted_is_an_error(
         if is_running:
             stack.enter_context(payroll.consumer())
             payroll.wait_for_failure("ann 1")
-        payroll.j.compact("ann", payroll.positions["ann 1"])
+        payroll.j.store.compact("ann", payroll.positions["ann 1"])
         payroll.admin.retry_consumer("wages", **BY)
         if not is_running:
             stack.enter_context(payroll.consumer())

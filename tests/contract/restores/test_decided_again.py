@@ -5,7 +5,6 @@ from typing import Any
 import pytest
 
 from journal import EffectFailedError, Intent
-from journal.admin import Admin
 from tests.support.restores import Placed, Shop, refuse
 from tests.support.stubs import Stub
 
@@ -42,7 +41,7 @@ def lose_work(shop: Shop, carrier: Stub, **options: Any) -> None:
 
 
 def may_have_shipped(shop: Shop) -> bool:
-    detail = Admin(shop.j).effect("ship")
+    detail = shop.j.admin.effect("ship")
     assert detail is not None
     return detail.may_have_happened
 
@@ -59,7 +58,7 @@ def test_logged_permanent_failure_is_recorded_again(shop: Shop, options: Any) ->
     assert (failed.reason, failed.error) == ("permanent", "PermissionError: no such address")
     assert "Traceback" not in shop.logs[0].read_text()
     shop.j.confirm_restored(logs=shop.logs)
-    assert Admin(shop.j).status().lost_effects == 0
+    assert shop.j.admin.status().lost_effects == 0
 
 
 def test_logged_permanent_failure_counts_if_its_error_was_removed_from_the_logs(shop: Shop) -> None:
@@ -103,8 +102,8 @@ def test_logged_permanent_failure_ends_the_open_attempt_in_the_backup(shop: Shop
     assert work(shop, carrier, reconcile=lookup, **options) is None
 
     assert (carrier.count, shop.sent) == (1, [])
-    assert Admin(shop.j).status().lost_effects == 0
-    assert not list(shop.j.verify(deep=True))
+    assert shop.j.admin.status().lost_effects == 0
+    assert not list(shop.j.store.verify(deep=True))
 
 
 @pytest.mark.parametrize("first, is_in_doubt", [(time_out, True), (refuse, False)])

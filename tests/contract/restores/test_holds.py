@@ -69,7 +69,7 @@ class Service:
 
     @property
     def admin(self) -> Admin:
-        return Admin(Journal(self.j._handle))  # `j` may be an adapter of the async API.
+        return self.j.admin
 
     @property
     def held(self) -> int:
@@ -97,7 +97,7 @@ class Service:
 
     def back_up(self) -> None:
         self.wait(timedelta(seconds=1))  # Actions on a consumer are told apart by their times.
-        self.j.backup(self._backup)
+        self.j.store.backup(self._backup)
 
     def restore(self) -> None:
         self.wait(timedelta(seconds=1))
@@ -166,7 +166,7 @@ def test_stream_sends_nothing_until_its_lost_event_is_back_and_it_is_released(se
     assert service.admin.release(**BY) == Released(count=1, still_held=0)
 
     assert (service.recover(), service.paid, service.admin.status().needs_operator) == (None, ["ann", stream], False)
-    assert list(service.j.verify()) == []
+    assert list(service.j.store.verify()) == []
 
 
 def test_refund_that_had_no_effect_yet_keeps_the_alarm_on(service: Service) -> None:
@@ -332,14 +332,14 @@ def test_cancellation_before_the_confirmation_needs_a_decision(service: Service)
 def test_late_bid_cannot_come_before_the_lost_end_of_its_auction(service: Service) -> None:
     def end_auction() -> None:
         service.wait(DAY)
-        service.j.fire_timers()
+        service.j.admin.fire_timers()
 
     service.j.schedule("seat-1", "closed", after=DAY, op_id="close")
     service.lose(end_auction)
 
     with refused_by_hold("seat-1"):
         service.j.execute(take, "seat-1", "bob", key="bid")
-    assert service.j.fire_timers() == 0
+    assert service.j.admin.fire_timers() == 0
     service.admin.fire_timer("seat-1", "close", **BY)
 
     assert (service.release(), service.j.load("seat-1").state) == (1, ["closed"])
@@ -351,7 +351,7 @@ def test_service_can_declare_a_cron_timer_on_a_held_stream(service: Service) -> 
     service.j.cron("ann", "owed", "0 0 * * *", "UTC", name="wages")
     service.wait(DAY)
 
-    assert service.j.fire_timers() == 0
+    assert service.j.admin.fire_timers() == 0
 
 
 def test_stream_that_is_held_for_weeks_makes_no_timer_late(service: Service) -> None:
@@ -426,14 +426,14 @@ def test_lost_decision_needs_the_name_of_its_stream(service: Service, decision: 
             case "erasure":
                 service.admin.erase_stream("ann", **BY)
             case "reset":
-                service.j.reset("ann")
+                service.j.store.reset("ann")
 
     park_and_dismiss(service, service.owe("ann"))
     service.j.schedule("ann", "owed", after=DAY, op_id="bonus")
     service.lose(decide)
     service.wait(2 * DAY)
 
-    assert (service.release(give_up=True), service.j.fire_timers(), service.held) == (1, 0, 1)
+    assert (service.release(give_up=True), service.j.admin.fire_timers(), service.held) == (1, 0, 1)
     assert (service.release("ann"), service.held) == (1, 0)
 
 
@@ -666,9 +666,9 @@ def test_retention_keeps_only_the_held_streams(service: Service) -> None:
     service.lose(lambda: service.j.append("user-ann", "left", op_id="2"))
     service.wait(2 * DAY)
 
-    forgotten = service.j.forget_events("user-", older_than=DAY)
+    forgotten = service.j.store.forget_events("user-", older_than=DAY)
     with pytest.raises(InvalidCompactionError, match="held after a restore"):
-        service.j.compact("user-ann", 1)
+        service.j.store.compact("user-ann", 1)
 
     assert (forgotten.events, len(list(service.j.read("user-ann")))) == (1, 1)
 
@@ -700,9 +700,9 @@ class OutboxService:
         with self.open(self.url, validate=reject) as j:
             j.effect("mail", run=lambda: None)
             self.enqueue(j, "ann", "refund")
-            j.backup(self.backup)
+            j.store.backup(self.backup)
             j.drain()
-            Admin(j).discard_outbox(Admin(j).outbox()[0].id, **BY)
+            j.admin.discard_outbox(j.admin.outbox()[0].id, **BY)
         journal.restore(self.backup, f"{self.url}_restored")
 
 
@@ -710,7 +710,7 @@ class OutboxService:
 def test_enqueued_event_of_a_held_stream_waits_alone(postgres_url: str, tmp_path: Path) -> None:
     service = OutboxService(postgres_url, tmp_path)
     with service.open(postgres_url) as j:
-        j.backup(service.backup)
+        j.store.backup(service.backup)
         j.append("ann", "lost", op_id="lost")
     journal.restore(service.backup, f"{postgres_url}_restored")
 
@@ -720,10 +720,10 @@ def test_enqueued_event_of_a_held_stream_waits_alone(postgres_url: str, tmp_path
             service.enqueue(j, stream, text)
         assert j.drain() == 2
 
-        Admin(j).release(**BY)
+        j.admin.release(**BY)
         j.drain()
 
-        assert ([event.data for event in j.read("ann")], Admin(j).outbox()) == (["lost", "new"], [])
+        assert ([event.data for event in j.read("ann")], j.admin.outbox()) == (["lost", "new"], [])
 
 
 @pytest.mark.slow
@@ -732,7 +732,7 @@ def test_discarded_outbox_entry_is_not_appended(postgres_url: str, tmp_path: Pat
     service.lose_discarded_refund()
 
     with service.open(f"{postgres_url}_restored", validate=lambda *_: None) as j:
-        admin = Admin(j)
+        admin = j.admin
         j.confirm_restored(logs=[service.log])
         assert (j.drain(), admin.release(give_up=True, **BY).still_held) == (0, 1)
 
@@ -786,7 +786,7 @@ def test_request_that_was_back_is_not_lost_again_when_it_is_forgotten(service: S
     service.release()
     service.recover()
     service.wait(2 * DAY)
-    assert service.j.forget_events("user-", older_than=DAY).events == 1
+    assert service.j.store.forget_events("user-", older_than=DAY).events == 1
 
     service.confirm()
 

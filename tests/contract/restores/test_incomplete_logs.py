@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 import journal
-from journal.admin import Admin
 from tests.support.operators import BY
 from tests.support.restores import Placed, Shop
 
@@ -33,7 +32,7 @@ def test_without_a_rotated_file_the_confirmation_is_refused_and_no_effect_runs(s
         shop.j.confirm_restored(logs=[monday, wednesday])
     with pytest.raises(journal.EffectUnresolvedError):
         shop.j.effect("tuesday", run=shop.send)
-    assert Admin(shop.j).status().lost_effects == 0
+    assert shop.j.admin.status().lost_effects == 0
 
     shop.j.confirm_restored(logs=[monday, tuesday, wednesday])
     assert shop.j.effect("tuesday", run=shop.send) == journal.Uncertain()
@@ -55,14 +54,14 @@ def test_max_missing_limits_only_the_first_confirmation(shop: Shop) -> None:
 
     asyncio.run(confirm())
     with journal.open(shop.location) as j:
-        assert Admin(j).status().lost_effects == 3
+        assert j.admin.status().lost_effects == 3
 
 
 def test_new_records_neither_count_nor_hide_that_the_logs_end_before_the_backup(shop: Shop) -> None:
     saturday = work(shop, "saturday")
     work(shop, "sunday")
     since_backup = lose_three_days(shop)
-    admin = Admin(shop.j)
+    admin = shop.j.admin
     numbers = itertools.count()
 
     def serve_requests(file: Path, _done: int) -> None:

@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from journal import Accepted, Committed, EffectFailedError, Intent, NotPerformed, Reducer, Refused, Transaction
-from journal.admin import Admin
 from journal.errors import EffectUnresolvedError
 from tests.support.cli import printed_command, run, run_json
 from tests.support.operators import BY
@@ -24,7 +23,7 @@ class DeclinedError(Exception):
 
 
 def health(shop: Shop) -> str:
-    return "alarm" if Admin(shop.j).status().needs_operator else "clear"
+    return "alarm" if shop.j.admin.status().needs_operator else "clear"
 
 
 def order(shop: Shop, **options: Any) -> None:
@@ -90,7 +89,7 @@ def test_customer_who_paid_and_has_no_seat_raises_the_alarm(targets: list[Any], 
         shop.j.confirm_restored(logs=shop.logs)
         shop.j.recover("payments", intents=payments)
         shop.j.recover("payments", intents=payments)  # The seat's release is a new event.
-        Admin(shop.j).release(give_up=True, **BY)
+        shop.j.admin.release(give_up=True, **BY)
 
         assert health(shop) == "alarm"
         shop.close()
@@ -142,12 +141,12 @@ def test_failed_effect_is_missing_only_if_it_may_have_happened(
 def test_missing_effects_are_acknowledged_only_after_the_confirmation(shop: Shop) -> None:
     shop.lose(lambda: mail(shop))
     with pytest.raises(ValueError, match="unconfirmed"):
-        Admin(shop.j).acknowledge_lost(**BY)
+        shop.j.admin.acknowledge_lost(**BY)
 
     shop.j.confirm_restored(logs=shop.logs)
 
     assert health(shop) == "alarm"
-    assert (Admin(shop.j).acknowledge_lost(**BY), health(shop)) == (1, "clear")
+    assert (shop.j.admin.acknowledge_lost(**BY), health(shop)) == (1, "clear")
 
 
 def test_one_effect_is_acknowledged_by_its_key(shop: Shop) -> None:
@@ -162,7 +161,7 @@ def test_one_effect_is_acknowledged_by_its_key(shop: Shop) -> None:
     (status,) = run_json("status", shop.location)
     notes = {each["key"]: each["acknowledgement"] for each in status["not_redone"]}
     assert (status["missing_effects"], notes) == (1, {'["mail",1]': "kept (by ann)", '["mail",2]': ""})
-    assert list(shop.j.verify()) == []
+    assert list(shop.j.store.verify()) == []
 
 
 @pytest.mark.parametrize(
@@ -171,7 +170,7 @@ def test_one_effect_is_acknowledged_by_its_key(shop: Shop) -> None:
 def test_late_repeat_of_a_refunded_charge_ships_nothing(shop: Shop, options: dict[str, Any]) -> None:
     shop.lose(lambda: order(shop, **options))
     shop.j.confirm_restored(logs=shop.logs)
-    admin = Admin(shop.j)
+    admin = shop.j.admin
     admin.release(give_up=True, **BY)
     assert admin.acknowledge_lost(**BY) == 2
     shop.sent.clear()
@@ -192,18 +191,18 @@ def test_acknowledged_attempt_that_is_open_in_the_backup_is_not_retried(shop: Sh
     shop.j.run_effect("k", shop.back_up)
     shop.restore()
     shop.j.confirm_restored(logs=shop.logs)
-    Admin(shop.j).acknowledge("k", **BY)
+    shop.j.admin.acknowledge("k", **BY)
 
     with pytest.raises(EffectUnresolvedError):
         shop.j.run_effect("k", shop.send)
     shop.j.confirm_restored(logs=shop.logs)
 
-    assert (shop.doubt(), shop.sent, Admin(shop.j).status().lost_effects) == (LATE_REPEAT, [], 0)
+    assert (shop.doubt(), shop.sent, shop.j.admin.status().lost_effects) == (LATE_REPEAT, [], 0)
 
 
 def test_acknowledgement_during_a_lookup_makes_the_effect_uncertain(shop: Shop) -> None:
     def find_while_it_is_acknowledged() -> str:
-        Admin(shop.j).acknowledge("k", **BY)
+        shop.j.admin.acknowledge("k", **BY)
         return "mail"
 
     lose_mail(shop)
@@ -219,11 +218,11 @@ def test_further_logs_keep_an_acknowledgement_and_raise_the_alarm_for_other_effe
     shop.j.effect("other", run=shop.send)
     shop.restore()
     shop.j.confirm_restored(logs=[first])
-    Admin(shop.j).acknowledge_lost(**BY)
+    shop.j.admin.acknowledge_lost(**BY)
 
     shop.j.confirm_restored(logs=[first, *shop.logs])
 
-    assert Admin(shop.j).status().missing_effects == 1
+    assert shop.j.admin.status().missing_effects == 1
     mail(shop)
     assert shop.doubt() == LATE_REPEAT
 
@@ -235,14 +234,14 @@ def test_acknowledgement_survives_a_second_restore(shop: Shop, backup: str, was_
     shop.j.append("orders", Placed(), op_id="8")
     if backup == "before the acknowledgement":
         shop.back_up()
-    Admin(shop.j).acknowledge("k", **BY)
+    shop.j.admin.acknowledge("k", **BY)
     if backup == "after it":
         shop.back_up()
     if was_repeated:
         mail(shop)
     shop.restore()
     shop.j.confirm_restored(logs=shop.logs)
-    Admin(shop.j).release(give_up=True, **BY)
+    shop.j.admin.release(give_up=True, **BY)
     assert health(shop) == "clear"
 
     mail(shop)
@@ -253,14 +252,14 @@ def test_acknowledgement_survives_a_second_restore(shop: Shop, backup: str, was_
 @pytest.mark.parametrize("is_resent", [False, True])
 def test_effect_that_succeeded_after_its_acknowledgement_can_go_missing_again(shop: Shop, is_resent: bool) -> None:
     lose_mail(shop)
-    Admin(shop.j).acknowledge("k", **BY)
+    shop.j.admin.acknowledge("k", **BY)
     shop.back_up()
     mail(shop)
     if is_resent:
         deny(shop)
         mail(shop)
     else:
-        Admin(shop.j).resolve("k", Accepted("mail"), **BY)
+        shop.j.admin.resolve("k", Accepted("mail"), **BY)
     shop.restore()
     shop.j.confirm_restored(logs=shop.logs)
 

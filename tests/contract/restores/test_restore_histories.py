@@ -12,7 +12,6 @@ import pytest
 
 import journal
 from journal import Accepted, Intent, Uncertain
-from journal.admin import Admin
 from tests.support.restores import Placed, Shop, clear, confirm_despite_gaps, deny, refuse
 
 Action = Callable[[Shop], None]
@@ -34,8 +33,8 @@ def targets(tmp_path: Path) -> list[Path]:
 
 def call(shop: Shop, run: Callable[[], object], **options: Any) -> None:
     """Call the effect `k` for a new event. `options` replace the default, which is `idempotent=False`."""
-    if Admin(shop.j).status().held_streams:  # These tests are about the effect, and not about its lost events.
-        Admin(shop.j).release(["orders"], actor="ann", reason="they can't be resubmitted")
+    if shop.j.admin.status().held_streams:  # These tests are about the effect, and not about its lost events.
+        shop.j.admin.release(["orders"], actor="ann", reason="they can't be resubmitted")
     cursor = shop.j.head()
     shop.j.append("orders", Placed(), op_id=f"after-{int(cursor)}")
     intent = Intent("k", run=run, **(options or {"idempotent": False}))
@@ -79,7 +78,7 @@ def outcome(shop: Shop) -> Any:
 
 
 def lost_effects(shop: Shop) -> int:
-    return Admin(shop.j).status().lost_effects
+    return shop.j.admin.status().lost_effects
 
 
 def read_logs(shop: Shop, readings: str) -> None:
@@ -176,7 +175,7 @@ def test_refused_repeat_may_have_happened_if_the_backup_is_empty(shop: Shop) -> 
     shop.restore()
     shop.j.confirm_restored(logs=shop.logs)
     be_refused(shop, idempotent="forever")
-    detail = Admin(shop.j).effect("k")
+    detail = shop.j.admin.effect("k")
     assert detail is not None
     assert detail.may_have_happened
 
@@ -277,7 +276,7 @@ def test_effect_that_was_redone_and_pruned_is_not_lost(shop: Shop, key: Any) -> 
     shop.lose(lambda: shop.j.effect(key, run=shop.send))
     shop.j.confirm_restored(without_logs=True, trust_lookups=True)
     shop.j.effect(key, run=shop.send, reconcile=shop.find)
-    assert shop.j.prune_effects(settled_before=shop.clock() + 1) == 1
+    assert shop.j.store.prune_effects(settled_before=shop.clock() + 1) == 1
     shop.j.confirm_restored(logs=shop.logs)
     assert lost_effects(shop) == 0
 
@@ -421,7 +420,7 @@ def test_second_confirmation_does_not_make_newer_events_look_up(shop: Shop) -> N
 def test_restored_reports_the_end_of_the_lookups(shop: Shop) -> None:
     def look_up_until(seconds: int) -> int | None:
         shop.j.confirm_restored(without_logs=True, look_up_for=seconds)
-        restored = shop.j.restored()
+        restored = shop.j.admin.restored()
         assert restored is not None
         return restored.look_up_until
 
@@ -431,7 +430,7 @@ def test_restored_reports_the_end_of_the_lookups(shop: Shop) -> None:
 
 
 def test_restore_can_be_confirmed_with_a_clock_at_zero(shop: Shop, tmp_path: Path) -> None:
-    shop.j.backup(tmp_path / "copy")
+    shop.j.store.backup(tmp_path / "copy")
     with journal.open(tmp_path / "copy", clock=lambda: 0) as j:
         j.confirm_restored(without_logs=True)
         assert j.effect("k", run=shop.send) == Accepted("mail", "run")
@@ -442,7 +441,7 @@ def test_confirming_again_needs_no_write(shop: Shop) -> None:
     shop.j.confirm_restored(without_logs=True)
     shop.close()
     with journal.open(shop.location, readonly=True) as j:
-        assert not Admin(j).confirm_restored(actor="ann", reason="to be sure")
+        assert not j.admin.confirm_restored(actor="ann", reason="to be sure")
 
 
 # Log files
@@ -497,4 +496,4 @@ def test_line_with_an_impossible_value_confirms_nothing(shop: Shop, tmp_path: Pa
     damaged.write_text(json.dumps({"event": "effect_intended", **fields, **damage}) + "\n")
     with pytest.raises(ValueError, match="cannot read line 1"):
         shop.j.confirm_restored(logs=[damaged])
-    assert Admin(shop.j).status().restore_unconfirmed
+    assert shop.j.admin.status().restore_unconfirmed

@@ -9,7 +9,6 @@ import pytest
 
 from journal import Accepted, Intent, NotPerformed, Settled, Uncertain
 from journal._operator.reports.missing_effects import describe, read_missing
-from journal.admin import Admin
 from tests.support.restores import Placed, Shop
 from tests.support.stubs import Stub
 
@@ -168,7 +167,7 @@ def test_declined_charge_in_the_old_logs_is_not_accepted_from_a_trusted_lookup(s
         charge(shop, "charged again", "declined charge")
 
     assert (outcome(shop), len(shop.sent)) == (("uncertain", "found-after-refusal", "declined charge"), 1)
-    (effect,) = Admin(shop.j).attention()
+    (effect,) = shop.j.admin.attention()
     assert effect.is_found_after_failure
 
 

@@ -13,7 +13,6 @@ import pytest
 import journal
 from journal import Accepted, Committed, Intent, NotPerformed, Uncertain
 from journal._effects.after_restore import logged_effects, lost_attempts
-from journal.admin import Admin
 from tests.support.restores import Placed, Shop, clear, deny, refuse
 from tests.support.threads import BackgroundCall
 
@@ -38,11 +37,11 @@ def test_found_result_is_accepted_if_it_is_logged_or_trusted(shop: Shop, has_log
 def test_logged_effect_without_a_lookup_is_uncertain_even_after_the_window(shop: Shop) -> None:
     shop.lose(lambda: shop.j.effect("k", run=shop.send))
     shop.j.confirm_restored(logs=shop.logs, look_up_for=0)
-    assert Admin(shop.j).status().lost_effects == 1
+    assert shop.j.admin.status().lost_effects == 1
     shop.j.effect("k", run=shop.send)
     assert (shop.sent, shop.doubt()) == (["mail"], ("result-lost", None))
     shop.j.confirm_restored(logs=shop.logs)
-    assert Admin(shop.j).status().lost_effects == 0
+    assert shop.j.admin.status().lost_effects == 0
 
 
 def test_logged_success_is_uncertain_if_its_lookup_denies_it(shop: Shop) -> None:
@@ -50,7 +49,7 @@ def test_logged_success_is_uncertain_if_its_lookup_denies_it(shop: Shop) -> None
     shop.j.confirm_restored(logs=shop.logs)
     shop.j.effect("k", run=shop.send, reconcile=refuse)
     assert (shop.sent, shop.doubt()) == (["mail"], ("success-denied", None))
-    assert Admin(shop.j).status().lost_effects == 0
+    assert shop.j.admin.status().lost_effects == 0
 
 
 @pytest.mark.parametrize("window, requests", [(30, 1), (90, 2)])
@@ -142,7 +141,7 @@ def test_window_can_end_and_be_reopened(shop: Shop) -> None:
 
     shop.lose()
     shop.j.confirm_restored(without_logs=True)
-    assert Admin(shop.j).status().look_up_until == shop.clock() + WEEK * 10**9
+    assert shop.j.admin.status().look_up_until == shop.clock() + WEEK * 10**9
     shop.clock.advance(WEEK - 1)
     shop.j.confirm_restored(without_logs=True)
     assert looks_up()
@@ -166,10 +165,10 @@ def test_failed_confirmation_confirms_nothing_and_can_be_repeated(shop: Shop, tm
         pytest.raises(RuntimeError),
     ):
         shop.j.confirm_restored(logs=shop.logs)
-    status = Admin(shop.j).status()
+    status = shop.j.admin.status()
     assert (status.restore_unconfirmed, status.lost_effects) == (True, 2)
     shop.j.confirm_restored(logs=shop.logs)
-    assert not list(shop.j.verify())
+    assert not list(shop.j.store.verify())
     assert [shop.j.effect(key, run=shop.send) for key in "abc"] == [Uncertain()] * 3
 
 
@@ -314,11 +313,11 @@ def test_logs_that_are_added_later_report_a_repeat(shop: Shop) -> None:
     shop.j.confirm_restored(logs=shop.logs)
     assert shop.logs[0].read_text().count("lost_effect_repeated") == 1
 
-    admin = Admin(shop.j)
+    admin = shop.j.admin
     assert admin.status().duplicates == 1
     assert admin.acknowledge("a", actor="ann", reason="apologized")
     shop.j.confirm_restored(logs=shop.logs)
-    assert (admin.duplicates(), list(shop.j.verify())) == ([], [])
+    assert (admin.duplicates(), list(shop.j.store.verify())) == ([], [])
 
 
 @pytest.mark.parametrize("allowed_by", ["denial and resolve", "resolve", "clear"])
@@ -338,7 +337,7 @@ def test_repeat_that_was_allowed_is_no_duplicate(shop: Shop, allowed_by: str) ->
 
     shop.j.confirm_restored(logs=shop.logs)
 
-    assert (shop.sent, Admin(shop.j).duplicates()) == (["mail", "mail"], [])
+    assert (shop.sent, shop.j.admin.duplicates()) == (["mail", "mail"], [])
     assert "lost_effect_repeated" not in shop.logs[0].read_text()
 
 
@@ -394,7 +393,7 @@ def test_refused_repeat_of_a_logged_success_may_have_happened_without_a_window(s
     shop.lose(lambda: shop.j.recover(0, intents=lambda _: intents))
     shop.j.confirm_restored(logs=shop.logs)
     shop.j.recover(0, intents=lambda _: intents)
-    detail = Admin(shop.j).effect("k")
+    detail = shop.j.admin.effect("k")
     assert detail is not None
     assert (provider.call_count, detail.may_have_happened) == (2, True)
 

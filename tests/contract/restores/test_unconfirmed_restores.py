@@ -6,7 +6,6 @@ import pytest
 
 import journal
 from journal import EffectUnresolvedError, Intent, NotPerformed, Retry
-from journal.admin import Admin
 from journal.cli.postgres import mark_restored
 from tests.support.operators import BY
 from tests.support.restores import Placed, Shop
@@ -116,14 +115,14 @@ def test_resend_that_an_operator_has_requested_waits_for_the_confirmation(shop: 
     mail = Intent("mail", run=send, idempotent=False, on_uncertain="continue")
     assert work_for_days(shop, mail).stopped is None
     shop.lose()
-    Admin(shop.j).resolve("mail", NotPerformed("no"), resend=True, **BY)
+    shop.j.admin.resolve("mail", NotPerformed("no"), resend=True, **BY)
 
     assert awaits_confirmation(work_for_days(shop, mail))
-    assert (send.count, Admin(shop.j).status().cursors[0].is_stuck) == (1, False)
+    assert (send.count, shop.j.admin.status().cursors[0].is_stuck) == (1, False)
 
     shop.j.confirm_restored(without_logs=True)
     work(shop, mail)
-    assert (send.count, Admin(shop.j).status().needs_operator) == (2, False)
+    assert (send.count, shop.j.admin.status().needs_operator) == (2, False)
 
 
 @pytest.mark.slow
@@ -133,7 +132,7 @@ def test_running_consumer_keeps_a_resend_until_the_confirmation(shop: Shop, conc
     mail = Intent("mail", run=send, idempotent=False, on_uncertain="continue")
     work_for_days(shop, mail)
     shop.lose()
-    admin = Admin(shop.j)
+    admin = shop.j.admin
     admin.resolve("mail", NotPerformed("no"), resend=True, **BY)
     retry = Retry(initial=0.001, maximum=0.01)
 

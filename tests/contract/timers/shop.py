@@ -5,7 +5,6 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from journal import Journal, Reducer, Refused, Transaction
-from journal.admin import Admin
 
 Opener = Callable[..., Journal]
 
@@ -50,8 +49,3 @@ def events(j: Journal, stream: str | None = None) -> list[Any]:
 def states(j: Journal) -> dict[str, str]:
     """Return the state of each stream's first timer."""
     return {timer.stream: timer.state for timer in reversed(j.timers())}
-
-
-def admin_of(j: Journal) -> Admin:
-    """Return an `Admin` with the hooks of a journal of either API."""
-    return Admin(Journal(j._handle))

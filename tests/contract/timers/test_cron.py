@@ -11,7 +11,7 @@ import pytest
 
 from journal import Journal
 from journal.testing import ManualClock
-from tests.contract.timers.shop import BY_ANN, DAY, HOUR, MINUTE, START, admin_of, events, note
+from tests.contract.timers.shop import BY_ANN, DAY, HOUR, MINUTE, START, events, note
 
 
 def declare(j: Journal, expression: str, timezone: str = "UTC", event: str = "report") -> None:
@@ -19,7 +19,7 @@ def declare(j: Journal, expression: str, timezone: str = "UTC", event: str = "re
 
 
 def fired_ticks(j: Journal) -> list[str]:
-    j.fire_timers()
+    j.admin.fire_timers()
     return [event.op_id.removeprefix("report#timer@") for event in j.read()]
 
 
@@ -63,7 +63,7 @@ def test_ticks_follow_daylight_saving(
         [timer] = j.timers()
         assert f"{timer.at:%d %H:%M}" == day_and_time
         move(clock, timer.at)
-        assert j.fire_timers() == 1
+        assert j.admin.fire_timers() == 1
 
 
 def test_missed_ticks_merge_across_a_change_in_the_middle_of_an_hour(j: Journal, clock: ManualClock) -> None:
@@ -97,7 +97,7 @@ def test_latest_missed_tick_does_not_overtake_an_earlier_timer(
     j.cron("shop", "closed", "0 17 * * *", "UTC", name="close")
     clock.advance(2 * DAY + 10 * HOUR)
     if not by_command:
-        assert j.fire_timers() == 2
+        assert j.admin.fire_timers() == 2
     j.execute(note, "shop", key="note")
     assert [event.op_id for event in j.read()] == ["close#timer@2026-01-02", "open#timer@2026-01-03", "note"]
 
@@ -105,7 +105,7 @@ def test_latest_missed_tick_does_not_overtake_an_earlier_timer(
 def test_latest_of_a_hundred_million_missed_ticks_is_found(j: Journal, clock: ManualClock) -> None:
     declare(j, "* * * * *")
     move(clock, datetime.fromisoformat("2226-05-06T07:08:09Z"))
-    admin_of(j).release_timers(**BY_ANN)
+    j.admin.release_timers(**BY_ANN)
     assert fired_ticks(j) == ["2226-05-06T07:08:00+00:00"]
 
 
@@ -122,7 +122,7 @@ def test_changing_the_time_of_day_at_three_runs_once_that_day(
 ) -> None:
     declare(j, old)
     clock.advance(3 * HOUR)
-    j.fire_timers()
+    j.admin.fire_timers()
     declare(j, new)
     clock.advance(3 * HOUR)
     assert fired_ticks(j) == ["2026-01-01"]
@@ -168,7 +168,7 @@ def test_pending_tick_moves_when_its_time_zone_ends_summer_time(
     fired_at = []
     for hour in range(1, 25):
         clock.advance(HOUR)
-        fired_at += [hour] * j.fire_timers()
+        fired_at += [hour] * j.admin.fire_timers()
     assert fired_at == hours
 
 
@@ -182,7 +182,7 @@ def test_due_run_of_an_earlier_expression_survives_a_second_declaration(j: Journ
 
 def test_skipped_tick_stays_skipped_after_a_restart(j: Journal) -> None:
     declare(j, "0 9,17 * * *", "Europe/Berlin")
-    admin_of(j).cancel_timer("reports", j.timers()[0].op_id, **BY_ANN)
+    j.admin.cancel_timer("reports", j.timers()[0].op_id, **BY_ANN)
     declare(j, "0 9,17 * * *", "Europe/Berlin")
     assert j.timers()[0].at == START + 16 * HOUR
 
@@ -191,15 +191,15 @@ def test_skipped_tick_stays_skipped_after_a_restart(j: Journal) -> None:
 def test_ticks_count_from_now_after_the_clock_has_gone_back(j: Journal, clock: ManualClock, restarts: bool) -> None:
     declare(j, "30 2 * * *")
     clock.advance(3 * DAY)
-    j.fire_timers()
+    j.admin.fire_timers()
     clock.advance(-3 * DAY)
     if restarts:
         declare(j, "30 2 * * *", event="new report")
     else:
-        j.fire_timers()
+        j.admin.fire_timers()
     for _ in range(4):
         clock.advance(DAY)
-        j.fire_timers()
+        j.admin.fire_timers()
     assert fired_ticks(j) == ["2026-01-03", "2026-01-01", "2026-01-02", "2026-01-04"]
 
 
@@ -235,8 +235,8 @@ def test_invalid_schedule_stores_nothing(j: Journal, expression: Any, timezone: 
 def test_operator_skips_one_run_by_its_id_and_ends_the_timer_by_its_name(j: Journal, clock: ManualClock) -> None:
     j.cron("order-1", "refused", "30 2 * * *", "UTC", name="report")
     clock.advance(3 * DAY)
-    j.fire_timers()
-    admin_of(j).cancel_timer("order-1", j.timers()[0].op_id, **BY_ANN)
+    j.admin.fire_timers()
+    j.admin.cancel_timer("order-1", j.timers()[0].op_id, **BY_ANN)
     assert [(timer.op_id, timer.state) for timer in j.timers()] == [("report#timer@2026-01-04", "pending")]
-    admin_of(j).cancel_timer("order-1", "report", **BY_ANN)
+    j.admin.cancel_timer("order-1", "report", **BY_ANN)
     assert j.timers() == []

@@ -10,7 +10,7 @@ from journal._storage import scan_all
 from journal._timers.rows import STREAMS_PER_COMMIT
 from journal.errors import CorruptRecordError
 from journal.testing import ManualClock
-from tests.contract.timers.shop import BY_ANN, DAY, HOUR, MINUTE, START, Opener, admin_of, events, note, place, states
+from tests.contract.timers.shop import BY_ANN, DAY, HOUR, MINUTE, START, Opener, events, note, place, states
 from tests.support import lmdb_files, rows
 from tests.support.stubs import Boom, RecordingLogger
 from tests.support.threads import wait_until
@@ -39,7 +39,7 @@ def test_timer_fires_after_a_rollback_has_rejected_it_for_20_days(
     j.schedule("bob", "healthy", op_id="3", after=HOUR)
     for _ in range(4):
         clock.advance(5 * DAY)
-        j.fire_timers()
+        j.admin.fire_timers()
     assert events(j) == ["healthy"]
     assert "unknown event new" in str(j.timers("ann")[0].error)
     assert logger.only("timer_failed").values["op_id"] == "1"
@@ -54,14 +54,14 @@ def test_refused_timer_is_not_retried_once_its_stream_has_changed(j: Journal, cl
     j.schedule("order-1", "charged", op_id="dunning", after=3 * DAY)
     j.append("order-1", "left", op_id="left")
     clock.advance(3 * DAY)
-    j.fire_timers()
+    j.admin.fire_timers()
 
     clock.advance(100 * DAY)
     j.append("order-1", "placed", op_id="returned")
-    assert j.fire_timers() == 0
+    assert j.admin.fire_timers() == 0
     assert states(j) == {"order-1": "stale"}
 
-    assert admin_of(j).fire_timer("order-1", "dunning", **BY_ANN)
+    assert j.admin.fire_timer("order-1", "dunning", **BY_ANN)
     assert (events(j)[-1], j.timers()) == ("charged", [])
 
 
@@ -69,13 +69,13 @@ def test_refusal_that_follows_another_error_also_ends_the_retries_when_the_strea
     validate = Rejecting("charge")
     j = open_journal(validate=validate)
     j.schedule("ann", "charge", op_id="1", at=START)
-    j.fire_timers()
+    j.admin.fire_timers()
     validate.error = Refused
-    j.fire_timers()
+    j.admin.fire_timers()
 
     j.append("ann", "returned", op_id="2")
     validate.rejected.clear()
-    assert j.fire_timers() == 0
+    assert j.admin.fire_timers() == 0
 
 
 def test_command_can_replace_a_failing_timer(j: Journal, clock: ManualClock) -> None:
@@ -92,7 +92,7 @@ def test_timer_whose_id_an_append_has_taken_is_kept(j: Journal, event: str) -> N
     j.schedule("ann", "remind", op_id="1", at=START)
     j.schedule("bob", "remind", op_id="1", at=START)
     j.append("ann", event, op_id="1")
-    j.fire_timers()
+    j.admin.fire_timers()
     assert states(j) == {"ann": "failing"}
 
 
@@ -110,7 +110,7 @@ def test_timers_that_keep_failing_do_not_starve_one_that_was_fixed(open_journal:
     j = open_journal(validate=validate)
     j.execute(set_all, key="all")
     clock.advance(HOUR)
-    j.fire_timers()
+    j.admin.fire_timers()
     validate.rejected.remove("fixed")
     wait_until(lambda: recover_and_count() == 5)
 
@@ -119,7 +119,7 @@ def test_consumer_retries_failing_timers(open_journal: Opener) -> None:
     validate = Rejecting("remind")
     j = open_journal(validate=validate)
     j.schedule("ann", "remind", op_id="1", at=START)
-    j.fire_timers()
+    j.admin.fire_timers()
     validate.rejected.clear()
     with j.consumer("mail", intents=lambda _: [], start="end"):
         wait_until(lambda: events(j))
@@ -131,26 +131,26 @@ def set_three_timers(j: Journal) -> None:
 
 
 def check_that_only_bob_is_affected(j: Journal) -> None:
-    assert j.fire_timers() == 2
+    assert j.admin.fire_timers() == 2
     assert [timer.state for timer in j.timers("bob")] == ["unreadable"]
-    assert admin_of(j).status().timers.failing == 1
+    assert j.admin.status().timers.failing == 1
     j.execute(note, "bob", key="bob")
     j.execute(note, "dee", key="dee")
     j.schedule("eve", "eve", op_id="1", at=START)
-    assert j.fire_timers() == 1
+    assert j.admin.fire_timers() == 1
     with pytest.raises(CorruptRecordError, match="Cancel all of them"):
         j.schedule("bob", "bob", op_id="2", after=DAY)
 
     j.cancel_timers("bob", op_id="3")
     assert j.timers() == []
-    assert not admin_of(j).status().needs_operator
-    assert list(j.verify()) == []
+    assert not j.admin.status().needs_operator
+    assert list(j.store.verify()) == []
 
 
 def test_undecodable_row_fails_only_its_stream_until_it_is_cancelled(j: Journal) -> None:
     set_three_timers(j)
     rows.commit(j, rows=[(TIMER_LISTS + b"bob", b"\xc1")])
-    assert len(list(j.verify())) == 1
+    assert len(list(j.store.verify())) == 1
     check_that_only_bob_is_affected(j)
 
 
@@ -160,8 +160,8 @@ def test_release_ends_the_holds_of_timers_that_were_cancelled_as_unreadable(j: J
         j.schedule(f"user-{number}", "imported", op_id="1", at=START - 8 * DAY)
         rows.commit(j, rows=[(TIMER_LISTS + f"user-{number}".encode(), b"\xc1")])
         j.cancel_timers(f"user-{number}", op_id="2")
-    admin_of(j).release_timers(**BY_ANN)
-    assert not admin_of(j).status().needs_operator
+    j.admin.release_timers(**BY_ANN)
+    assert not j.admin.status().needs_operator
 
 
 def flip_value(path: Path, prefix: bytes) -> None:
@@ -179,11 +179,11 @@ def test_corrupt_row_fails_only_its_stream_until_it_is_cancelled(open_journal: O
 
 
 def check_that_release_repairs_the_queue(j: Journal) -> None:
-    assert j.fire_timers() == 2
-    assert admin_of(j).status().needs_operator
-    admin_of(j).release_timers(**BY_ANN)
-    assert j.fire_timers() == 1
-    assert not admin_of(j).status().needs_operator
+    assert j.admin.fire_timers() == 2
+    assert j.admin.status().needs_operator
+    j.admin.release_timers(**BY_ANN)
+    assert j.admin.fire_timers() == 1
+    assert not j.admin.status().needs_operator
 
 
 def test_queue_row_that_names_another_stream_raises_the_alarm_until_it_is_repaired(j: Journal) -> None:

@@ -18,7 +18,6 @@ from tests.contract.timers.shop import (
     ORDERS,
     START,
     Opener,
-    admin_of,
     apply,
     events,
     note,
@@ -26,6 +25,7 @@ from tests.contract.timers.shop import (
     place,
     states,
 )
+from tests.support.async_adapter import blocking
 from tests.support.postgres import connect
 from tests.support.races import Races
 from tests.support.stubs import Boom, raising
@@ -110,7 +110,7 @@ def test_timers_fire_beside_a_consumer_that_makes_no_progress(j: Journal, clock:
         if kind != "projection":
             gate.wait_until_entered()
         if kind == "paused":
-            admin_of(j).pause("mail", **BY_ANN)
+            j.admin.pause("mail", **BY_ANN)
             gate.open()
         clock.advance(HOUR)
         wait_until(lambda: "expired" in events(j))
@@ -131,27 +131,27 @@ def test_timers_keep_firing_after_the_first_of_two_consumers_has_ended(j: Journa
 def test_competing_callers_fire_each_timer_once(j: Journal, clock: ManualClock) -> None:
     j.execute(remind_many, "order-", 150, key="many")
     clock.advance(HOUR)
-    counts = [call.result() for call in start_together(4, j.fire_timers)]
+    counts = [call.result() for call in start_together(4, j.admin.fire_timers)]
     assert sum(counts) == len(events(j)) == 150
 
 
 def test_timer_that_is_cancelled_just_before_its_commit_does_not_fire(j: Journal, races: Races) -> None:
-    other = admin_of(j).journal
+    other = blocking(j)
     j.schedule("ann", "cancelled", op_id="1", at=START)
     j.schedule("bob", "kept", op_id="1", at=START)
     races.before(Firing, "append", lambda: other.cancel_timers("ann", op_id="2"))
-    j.fire_timers()
+    j.admin.fire_timers()
     assert events(j) == ["kept"]
 
 
 def test_timer_does_not_overtake_one_that_is_moved_before_it(j: Journal, clock: ManualClock, races: Races) -> None:
-    other = admin_of(j).journal
+    other = blocking(j)
     j.cron("ann", "report", "0 9 * * *", "UTC", name="daily")
     j.schedule("ann", "remind", op_id="1", after=5 * HOUR)
     clock.advance(6 * HOUR)
     races.before(Firing, "append", lambda: other.cron("ann", "report", "0 1 * * *", "UTC", name="daily"))
-    j.fire_timers()
-    j.fire_timers()
+    j.admin.fire_timers()
+    j.admin.fire_timers()
     assert events(j) == ["report", "remind"]
 
 
@@ -161,7 +161,7 @@ def test_timer_does_not_fire_if_the_clock_is_corrected_just_before(
     j.schedule("ann", "remind", op_id="1", after=HOUR)
     clock.advance(DAY)
     races.before(Firing, "append", lambda: clock.advance(-DAY))
-    assert j.fire_timers() == 0
+    assert j.admin.fire_timers() == 0
 
 
 def test_cron_does_not_fire_a_future_tick_if_the_clock_is_corrected_just_before(
@@ -170,7 +170,7 @@ def test_cron_does_not_fire_a_future_tick_if_the_clock_is_corrected_just_before(
     j.cron("reports", "report", "0 9 * * *", "UTC", name="daily")
     clock.advance(3 * DAY)
     races.before(Firing, "append", lambda: clock.advance(-2 * DAY))
-    j.fire_timers()
+    j.admin.fire_timers()
     assert [event.op_id for event in j.read()] == ["daily#timer@2026-01-01"]
 
 
@@ -184,7 +184,7 @@ def test_upcasts_and_tags_apply_to_the_event_of_an_older_release(open_journal: O
     upcast = {"Remind": lambda old: {"type": "Reminded", "user": old["name"]}}
     j = open_journal(events=Reminded, upcast=upcast, tags=[by_user])
     assert list(j.read(by_user("ann"))) == []
-    j.fire_timers()
+    j.admin.fire_timers()
     assert [event.data for event in j.read(by_user("ann"))] == [Reminded("ann")]
 
 
@@ -199,12 +199,12 @@ def test_script_without_the_reducer_does_not_expire_a_paid_order(
     clock.advance(HOUR)
 
     script = open_journal()
-    script.fire_timers()
+    script.admin.fire_timers()
     assert events(script) == ["placed", "paid", "remind"]
     with pytest.raises(JournalBusyError, match="without your service's reducer"):
         script.execute(note, "order-paid", key="note")
     with pytest.raises(TypeError, match="need your service's reducer"):
-        admin_of(script).fire_timer("order-paid", script.timers("order-paid")[0].op_id, **BY_ANN)
+        script.admin.fire_timer("order-paid", script.timers("order-paid")[0].op_id, **BY_ANN)
 
 
 @pytest.mark.parametrize("start", ["position", "name", "consumer"])
@@ -217,16 +217,16 @@ def test_timers_need_the_validate_of_a_service_until_its_checks_are_replaced(ope
             service.recover(0 if start == "position" else "mail", intents=lambda _: [])
     j = open_journal()
     j.schedule("ann", "remind", op_id="1", at=START)
-    assert j.fire_timers() == 0
+    assert j.admin.fire_timers() == 0
     j.drain(replace_checks=True)
-    assert j.fire_timers() == 1
+    assert j.admin.fire_timers() == 1
 
 
 def test_release_with_a_narrower_prefix_still_fires_its_timers(open_journal: Opener, clock: ManualClock) -> None:
     with open_journal(state=Reducer(str, apply, str)) as old:
         old.execute(place, "order-1", key="place")
     clock.advance(HOUR)
-    assert open_journal(state=ORDERS).fire_timers() == 1
+    assert open_journal(state=ORDERS).admin.fire_timers() == 1
 
 
 @pytest.mark.slow
@@ -238,8 +238,8 @@ def test_payment_that_was_enqueued_in_time_beats_its_timeout(postgres_url: str, 
     clock.advance(HOUR)
 
     with journal.open(postgres_url, state=ORDERS, clock=clock) as worker_without_authorize:
-        assert worker_without_authorize.fire_timers() == 0
+        assert worker_without_authorize.admin.fire_timers() == 0
     with journal.open(postgres_url, state=ORDERS, authorize=lambda actor, event, state: True, clock=clock) as service:
-        assert service.fire_timers() == 0
+        assert service.admin.fire_timers() == 0
         assert events(service) == ["placed", "paid"]
         assert states(service) == {"order-1": "failing"}

@@ -8,7 +8,8 @@ from journal import Committed, Intent, Journal, Transaction
 from journal._timers import rows
 from journal.errors import JournalBusyError
 from journal.testing import ManualClock
-from tests.contract.timers.shop import BY_ANN, DAY, HOUR, START, admin_of, events, note, set_renewal, states
+from tests.contract.timers.shop import BY_ANN, DAY, HOUR, START, events, note, set_renewal, states
+from tests.support.async_adapter import blocking
 from tests.support.races import Races
 from tests.support.stubs import RecordingLogger
 
@@ -23,20 +24,20 @@ def test_no_plan_is_charged_while_the_clock_is_30_days_ahead(
 ) -> None:
     j.execute(start_plans, [START + day * DAY for day in range(1, 31)], key="start")
     clock.advance(30 * DAY)
-    assert j.fire_timers() == 0
+    assert j.admin.fire_timers() == 0
     with pytest.raises(JournalBusyError, match="release-timers") as raised:
         j.execute(note, "plan-29", key="note")
     assert raised.value.stream == "plan-29"
     assert logger.only("timer_held").values["holds"] == "all"
 
     clock.advance(-29 * DAY)
-    assert j.fire_timers() == 1
+    assert j.admin.fire_timers() == 1
 
 
 def test_timer_that_is_exactly_a_week_late_fires(j: Journal, clock: ManualClock) -> None:
     j.schedule("ann", "remind", op_id="1", at=START)
     clock.advance(7 * DAY)
-    assert j.fire_timers() == 1
+    assert j.admin.fire_timers() == 1
 
 
 def test_release_after_a_long_outage_lets_all_due_timers_fire(j: Journal, clock: ManualClock) -> None:
@@ -44,9 +45,9 @@ def test_release_after_a_long_outage_lets_all_due_timers_fire(j: Journal, clock:
     j.schedule("plan-0", "second in its stream", op_id="1", after=DAY)
     j.schedule("plan-0", "not due", op_id="2", after=30 * DAY)
     clock.advance(12 * DAY)
-    assert admin_of(j).release_timers(**BY_ANN) == 131
+    assert j.admin.release_timers(**BY_ANN) == 131
     clock.advance(DAY)
-    assert j.fire_timers() == 131
+    assert j.admin.fire_timers() == 131
 
 
 def test_two_releases_with_the_clock_ten_years_ahead_give_two_charges(j: Journal, clock: ManualClock) -> None:
@@ -54,33 +55,33 @@ def test_two_releases_with_the_clock_ten_years_ahead_give_two_charges(j: Journal
         j_sync.execute(set_renewal, "plan", START + (event.sequence + 1) * 30 * DAY, key=f"paid:{event.op_id}")
         return []
 
-    j_sync = admin_of(j).journal
+    j_sync = blocking(j)
     j.execute(set_renewal, "plan", START + 30 * DAY, key="start")
     clock.advance(3_650 * DAY)
     for _ in range(2):
-        assert admin_of(j).release_timers(**BY_ANN) == 1
+        assert j.admin.release_timers(**BY_ANN) == 1
         for _ in range(3):
             j.recover("billing", intents=renew)
     assert events(j) == ["renew", "renew"]
 
     clock.advance(-3_650 * DAY)
-    j.fire_timers()
+    j.admin.fire_timers()
     assert states(j) == {"plan": "pending"}
     clock.advance(90 * DAY)
-    assert j.fire_timers() == 1
+    assert j.admin.fire_timers() == 1
 
 
 def test_release_ends_a_hold_from_a_clock_that_has_been_corrected(j: Journal, clock: ManualClock) -> None:
     clock.advance(30 * DAY)
     j.schedule("ann", "remind", op_id="1", at=START + DAY)
     clock.advance(-30 * DAY)
-    assert admin_of(j).status().needs_operator
+    assert j.admin.status().needs_operator
 
-    assert admin_of(j).release_timers(**BY_ANN) == 1
-    assert not admin_of(j).status().needs_operator
-    assert j.fire_timers() == 0
+    assert j.admin.release_timers(**BY_ANN) == 1
+    assert not j.admin.status().needs_operator
+    assert j.admin.fire_timers() == 0
     clock.advance(DAY)
-    assert j.fire_timers() == 1
+    assert j.admin.fire_timers() == 1
 
 
 def test_release_of_a_cron_timer_from_a_corrected_clock_loses_no_ticks(j: Journal, clock: ManualClock) -> None:
@@ -91,26 +92,26 @@ def test_release_of_a_cron_timer_from_a_corrected_clock_loses_no_ticks(j: Journa
     j.cancel_timers("shop", "1", op_id="2")
     clock.advance(-30 * DAY)
 
-    assert admin_of(j).release_timers(**BY_ANN) == 1
+    assert j.admin.release_timers(**BY_ANN) == 1
     assert [(timer.op_id, timer.state) for timer in j.timers()] == [("report#timer@2026-01-01", "pending")]
 
 
 def test_release_spares_a_successor_that_is_set_while_it_runs(j: Journal, races: Races) -> None:
     def release_fire_and_renew() -> None:
-        admin_of(j).release_timers(**BY_ANN)
-        j.fire_timers()
+        j.admin.release_timers(**BY_ANN)
+        j.admin.fire_timers()
         j.execute(set_renewal, "plan", START - 30 * DAY, key="second")
 
     j.execute(set_renewal, "plan", START - 60 * DAY, key="first")
     races.before(rows, "update_each", release_fire_and_renew)
-    admin_of(j).release_timers(**BY_ANN)
+    j.admin.release_timers(**BY_ANN)
     assert states(j) == {"plan": "held"}
 
 
 def test_timer_that_is_set_over_a_week_late_holds_only_its_stream(j: Journal, logger: RecordingLogger) -> None:
     j.schedule("ann", "imported", op_id="1", at=START - 8 * DAY)
     j.schedule("bob", "healthy", op_id="2", at=START)
-    j.fire_timers()
+    j.admin.fire_timers()
     assert (events(j), states(j)) == (["healthy"], {"ann": "held"})
     assert logger.only("timer_held").values["holds"] == "stream"
     with pytest.raises(JournalBusyError):
@@ -123,7 +124,7 @@ def test_timer_that_is_imported_almost_a_week_late_holds_nothing(j: Journal, clo
     j.schedule("ann", "imported", op_id="1", at=START - 6.99 * DAY)
     j.schedule("bob", "healthy", op_id="2", after=HOUR)
     clock.advance(HOUR)
-    assert j.fire_timers() == 2
+    assert j.admin.fire_timers() == 2
 
 
 @pytest.mark.parametrize("days, remaining", [(6.99, {}), (8, {"order-1": "held"})])
@@ -133,13 +134,13 @@ def test_timer_that_waited_behind_a_failing_one_never_holds_other_streams(
     j.schedule("order-1", "refused", op_id="1", after=HOUR)
     j.schedule("order-1", "placed", op_id="2", after=HOUR)
     clock.advance(HOUR)
-    j.fire_timers()
+    j.admin.fire_timers()
     clock.advance(days * DAY)
     j.cancel_timers("order-1", "1", op_id="3")
 
     j.schedule("bob", "healthy", op_id="4", after=HOUR)
     clock.advance(HOUR)
-    j.fire_timers()
+    j.admin.fire_timers()
     assert states(j) == remaining
 
 
@@ -149,7 +150,7 @@ def test_command_on_a_held_stream_fails_only_its_own_event_in_a_consumer(j: Jour
             j_sync.execute(note, event.stream, key=event.stream)
         return []
 
-    j_sync = admin_of(j).journal
+    j_sync = blocking(j)
     j.schedule("ann", "imported", op_id="1", at=START - 8 * DAY)
     j.append("ann", "joined", op_id="2")
     healthy = j.append("bob", "joined", op_id="2")

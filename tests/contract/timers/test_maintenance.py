@@ -7,7 +7,6 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal, Refused
-from journal.admin import Admin
 from journal.testing import ManualClock
 from tests.contract.timers.shop import (
     BY_ANN,
@@ -15,12 +14,12 @@ from tests.contract.timers.shop import (
     HOUR,
     ORDERS,
     START,
-    admin_of,
     events,
     pay,
     place,
     set_renewal,
 )
+from tests.support.async_adapter import blocking
 from tests.support.races import Races
 
 
@@ -35,7 +34,7 @@ class Service:
         self._clock = clock
 
     def back_up(self) -> None:
-        self.j.backup(self._backup)
+        self.j.store.backup(self._backup)
 
     def restore(self) -> None:
         self.j.close()
@@ -72,7 +71,7 @@ def test_lost_payment_can_be_repeated_before_the_restore_is_confirmed(service: S
     clock.advance(HOUR)
     service.restore()
 
-    assert service.j.fire_timers() == 0
+    assert service.j.admin.fire_timers() == 0
     service.j.execute(pay, "order-1", key="3")
     service.j.confirm_restored(without_logs=True, trust_lookups=True)
     with pytest.raises(Refused):
@@ -117,13 +116,13 @@ def test_operator_repeats_lost_events_of_timers_in_their_place(service: Service,
     service.j.execute(place, "order-1", key="place")
     for _ in range(2):
         clock.advance(2 * DAY)
-        service.j.fire_timers()
+        service.j.admin.fire_timers()
     lost = [(event.stream, event.op_id) for event in service.j.read()]
     pending = service.j.timers()
 
     service.restore()
     service.j.execute(place, "order-1", key="place")
-    admin = Admin(service.j)
+    admin = service.j.admin
     for stream, op_id in lost[1:]:
         assert admin.fire_timer(stream, op_id, **BY_ANN)
         assert not admin.fire_timer(stream, op_id, **BY_ANN)
@@ -136,7 +135,7 @@ def test_operator_cannot_fire_an_unknown_or_future_tick(j: Journal, clock: Manua
     j.cron("reports", "daily", "30 2 * * *", "UTC", name="daily")
     clock.advance(3 * DAY)
     with pytest.raises(LookupError, match="has no timer"):
-        admin_of(j).fire_timer("reports", op_id, **BY_ANN)
+        j.admin.fire_timer("reports", op_id, **BY_ANN)
 
 
 @pytest.mark.parametrize("expression, usual, other", [("30 2 * * *", "-", ""), ("30 * * * *", "+00:00", "Z")])
@@ -145,11 +144,11 @@ def test_operator_cannot_repeat_a_tick_by_spelling_its_id_differently(
 ) -> None:
     j.cron("reports", "report", expression, "UTC", name="report")
     clock.advance(DAY)
-    j.fire_timers()
+    j.admin.fire_timers()
     [fired] = j.read()
 
     with pytest.raises(LookupError, match="has no timer"):
-        admin_of(j).fire_timer("reports", fired.op_id.replace(usual, other), **BY_ANN)
+        j.admin.fire_timer("reports", fired.op_id.replace(usual, other), **BY_ANN)
 
 
 @pytest.mark.parametrize("has_events", [False, True])
@@ -158,8 +157,8 @@ def test_erasure_and_reset_delete_the_timers_of_their_stream(j: Journal, has_eve
         j.schedule(stream, "remind", op_id="1", after=DAY)
         if has_events:
             j.append(stream, "joined", op_id="2")
-    admin_of(j).erase_stream("erased", **BY_ANN)
-    j.reset("reset")
+    j.admin.erase_stream("erased", **BY_ANN)
+    j.store.reset("reset")
     assert [timer.stream for timer in j.timers()] == ["kept"]
 
     for stream in ("erased", "reset"):
@@ -168,9 +167,9 @@ def test_erasure_and_reset_delete_the_timers_of_their_stream(j: Journal, has_eve
 
 
 def test_erasure_covers_a_timer_that_fires_while_it_is_planned(j: Journal, races: Races) -> None:
-    admin = admin_of(j)
+    admin = j.admin
     j.schedule("ann", "ann@example.com", op_id="1", at=START)
-    races.before_commit(admin.journal, admin.journal.fire_timers)
+    races.before_commit(blocking(j), admin.fire_timers)
     admin.erase_stream("ann", **BY_ANN)
     assert isinstance(j.find("ann", "1"), journal.AlreadyCommitted)
 
@@ -179,16 +178,16 @@ def test_compaction_forgetting_and_rebuilding_keep_timers(j: Journal, path: obje
     for stream in ("forgotten", "compacted"):
         j.schedule(stream, "remind", op_id="1", after=30 * DAY)
         j.append(stream, "joined", op_id="2")
-    j.compact("compacted", j.head())
+    j.store.compact("compacted", j.head())
     j.save_cursor("mail", j.head())
     for expected in (1, 0):
         clock.advance(15 * DAY)
-        assert j.forget_events("forgotten", older_than=DAY, with_streams=True).events == expected
+        assert j.store.forget_events("forgotten", older_than=DAY, with_streams=True).events == expected
     if isinstance(path, Path):  # Only LMDB can rebuild its indexes.
-        j.reindex()
-    j.vacuum()
-    assert j.fire_timers() == 2
-    assert list(j.verify()) == []
+        j.store.reindex()
+    j.store.vacuum()
+    assert j.admin.fire_timers() == 2
+    assert list(j.store.verify()) == []
 
 
 @pytest.mark.slow
@@ -208,13 +207,13 @@ def test_lost_ticks_do_not_run_again_under_a_new_expression(
     service.j.cron("reports", "report", new, "UTC", name="sales")
     if is_repeated:
         for op_id in lost:
-            assert Admin(service.j).fire_timer("reports", op_id, **BY_ANN)
+            assert service.j.admin.fire_timer("reports", op_id, **BY_ANN)
     service.j.confirm_restored(without_logs=True, trust_lookups=True)
     service.recover()
     assert service.charges == lost
 
     clock.advance(DAY)
-    assert service.j.fire_timers() == 1
+    assert service.j.admin.fire_timers() == 1
 
 
 @pytest.mark.slow
@@ -224,7 +223,7 @@ def test_repeating_lost_skips_spares_the_tick_that_became_due_since(service: Ser
     clock.advance(4 * DAY)
     service.restore()
     for day in ("01", "03"):
-        Admin(service.j).cancel_timer("reports", f"sales#timer@2026-01-{day}", **BY_ANN)
+        service.j.admin.cancel_timer("reports", f"sales#timer@2026-01-{day}", **BY_ANN)
     service.j.confirm_restored(without_logs=True)
     service.recover()
     assert service.charges == ["sales#timer@2026-01-04"]

@@ -31,10 +31,10 @@ def test_timer_survives_a_restart_and_fires_once_when_it_is_due(open_journal: Op
     assert (timer.stream, timer.name, timer.at, timer.state) == ("ann", "request-1", START + 3 * DAY, "pending")
 
     clock.advance(3 * DAY - timedelta(milliseconds=1))
-    assert j.fire_timers() == 0
+    assert j.admin.fire_timers() == 0
     clock.advance(0.001)
-    assert j.fire_timers() == 1
-    assert j.fire_timers() == 0
+    assert j.admin.fire_timers() == 1
+    assert j.admin.fire_timers() == 0
 
     [event] = j.read()
     assert (event.data, event.op_id, event.actor, event.metadata) == (Remind("ann"), "request-1", "web", {"ip": "::1"})
@@ -45,7 +45,7 @@ def test_payment_cancels_the_expiry_in_its_commit(j: Journal, clock: ManualClock
     j.execute(place, "order-1", key="place")
     j.execute(pay, "order-1", key="pay")
     clock.advance(HOUR)
-    assert j.fire_timers() == 0
+    assert j.admin.fire_timers() == 0
     assert j.timers() == []
 
 
@@ -70,7 +70,7 @@ def test_timers_fire_in_order_of_time_and_then_of_setting(j: Journal, clock: Man
     j.execute(set_three, key="three")
     j.schedule("ann", "a", op_id="0", at=START + HOUR)
     clock.advance(DAY)
-    assert j.fire_timers() == 4
+    assert j.admin.fire_timers() == 4
     assert events(j) == ["z", "m", "a", "last"]
 
 
@@ -120,7 +120,7 @@ def test_id_of_a_stored_event_conflicts_unless_the_call_is_a_true_repeat(j: Jour
         j.schedule("ann", "remind", op_id="appended", after=DAY)
 
     j.schedule("ann", "remind", op_id="scheduled", at=START)
-    j.fire_timers()
+    j.admin.fire_timers()
     j.schedule("ann", "remind", op_id="scheduled", at=START)
     assert j.timers() == []
 
@@ -145,7 +145,7 @@ def test_ids_do_not_grow_when_each_renewal_is_keyed_by_the_last(j: Journal, cloc
         j.execute(set_renewal, "plan", START + month * 30 * DAY, key=f"paid:{last_id}")
         last_id = j.timers()[0].op_id
         clock.advance(30 * DAY)
-        assert j.fire_timers() == 1
+        assert j.admin.fire_timers() == 1
     assert {len(event.op_id) for event in j.read()} == {len(last_id)}
 
 
@@ -180,7 +180,7 @@ def test_two_equal_timers_that_replace_one_both_fire(j: Journal, clock: ManualCl
     j.execute(set_copies, 1, key="1")
     j.execute(set_copies, 2, key="2")
     clock.advance(DAY)
-    assert j.fire_timers() == 2
+    assert j.admin.fire_timers() == 2
 
 
 def test_order_expires_although_its_user_is_no_longer_authorized(open_journal: Opener, clock: ManualClock) -> None:
@@ -199,7 +199,7 @@ def test_order_expires_although_its_user_is_no_longer_authorized(open_journal: O
     with pytest.raises(OperationRefusedError):
         j.schedule("ann", "remind", op_id="1", after=MINUTE, actor="ann")
     clock.advance(HOUR)
-    j.fire_timers()
+    j.admin.fire_timers()
     assert events(j) == ["placed", "expired"]
 
 
@@ -266,7 +266,7 @@ def test_read_only_journal_lists_timers_but_never_fires_them(j: Journal, open_jo
     j.close()
     reader = open_journal(readonly=True, state=ORDERS)
     with pytest.raises(JournalUsageError):
-        reader.fire_timers()
+        reader.admin.fire_timers()
     reader.recover(0, intents=lambda _: [])
     assert [timer.op_id for timer in reader.timers()] == ["1"]
 
@@ -278,7 +278,7 @@ def test_renewal_that_is_set_again_just_after_its_time_fires_once(
     j.execute(set_renewal, "plan", START + DAY, key="subscribe")
     clock.advance(DAY + MINUTE)
     if was_polled:
-        j.fire_timers()
+        j.admin.fire_timers()
     j.execute(set_renewal, "plan", START + DAY, key="change address")
     assert (events(j), j.timers()) == (["renew"], [])
 
@@ -294,9 +294,9 @@ def test_timer_that_differs_from_a_fired_one_in_any_way_fires_too(j: Journal) ->
     changes += [{"name": None}, {"name": None}, without_delay, without_delay]
     for number, change in enumerate(changes):
         j.schedule(**first | change, op_id=str(number))
-        assert j.fire_timers() == 1
+        assert j.admin.fire_timers() == 1
 
-    j.reset("ann")
+    j.store.reset("ann")
     j.schedule(**first, op_id="after the reset")
-    assert j.fire_timers() == 1
-    assert list(j.verify()) == []
+    assert j.admin.fire_timers() == 1
+    assert list(j.store.verify()) == []

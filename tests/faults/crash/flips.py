@@ -101,7 +101,7 @@ def queries(j: Journal) -> dict[str, Callable[[], Iterable[Any]]]:
         by_name[f"read {stream}"] = lambda stream=stream: j.read(stream)  # type: ignore[misc]  # mypy cannot infer a default
     for key in [*(("mail", index) for index in (0, 5, 11)), "charge-0", "charge-3", "open", "rejected"]:
         by_name[f"record {key}"] = lambda key=key: [j.get_effect(key)]  # type: ignore[misc]  # as above
-        by_name[f"history {key}"] = lambda key=key: j.history(key)  # type: ignore[misc]  # as above
+        by_name[f"history {key}"] = lambda key=key: j.store.history(key)  # type: ignore[misc]  # as above
     for index in (0, 5, 11):
         by_name[f"effect {index}"] = lambda index=index: [j.effect(("mail", index), run=never, reconcile=never)]  # type: ignore[misc]  # as above
     by_name["run_effect"] = lambda: [j.run_effect("charge-1", never)]
@@ -135,7 +135,7 @@ def verified_pages(data: bytes) -> Any:
     """Run LMDB's verifier on a valid data file and return it. Its map of live pages has no public API."""
     verifier_class: Any = lmdb.verify._Verifier
     verifier = verifier_class(io.BytesIO(data), len(data))
-    problems = verifier.verify()
+    problems = verifier.store.verify()
     assert problems == []
     return verifier
 
@@ -191,7 +191,7 @@ def find_violation(path: pathlib.Path, baseline: Results, *, reads_detect: bool)
     except Exception as error:
         return f"open raised {type(error).__module__}.{type(error).__name__}: {error}"
     try:
-        if not reads_detect and next(j.verify(), None):
+        if not reads_detect and next(j.store.verify(), None):
             return ""
         is_equal = True
         for name, query in queries(j).items():
@@ -202,7 +202,7 @@ def find_violation(path: pathlib.Path, baseline: Results, *, reads_detect: bool)
             if not (actual == expected[: len(actual)] if raised else actual == expected):
                 return f"{name} returned {actual}, expected {expected}"
             # Verify at once, because a later write may repair the row.
-            if raised and is_equal and next(j.verify(), None) is None:
+            if raised and is_equal and next(j.store.verify(), None) is None:
                 return "a query failed but verify found nothing"
             is_equal = is_equal and not raised
     finally:
@@ -267,8 +267,8 @@ def build_sample(scale: int = 1) -> tuple[bytes, int, Results]:
         path = pathlib.Path(directory) / "journal"
         build(path, scale)
         with open_journal(path) as j:
-            assert list(j.verify()) == []
-            used = j.stats().used_bytes
+            assert list(j.store.verify()) == []
+            used = j.store.stats().used_bytes
             baseline = run_queries(j)
         return (path / "data.mdb").read_bytes(), used, baseline
 

@@ -118,7 +118,7 @@ class RestoreBackup(msgspec.Struct, frozen=True):
     def __call__(self, workspace: Workspace) -> None:
         backup = workspace.path.with_name("backup")
         with workspace.open() as j:
-            j.backup(backup)
+            j.store.backup(backup)
             for committed in j.read():
                 if self.settles:
                     Service(workspace).settle(j, committed)
@@ -143,7 +143,7 @@ def recover_and_confirm(workspace: Workspace, injector: CrashInjector) -> None:
 def check_held_and_confirm(workspace: Workspace) -> None:
     """Check that an unconfirmed restored journal runs and records nothing, then confirm it."""
     with workspace.open() as j:
-        restored = j.restored()
+        restored = j.admin.restored()
     assert restored is not None
     if not restored.confirmed_at:
         recovery, state = recover(workspace, check_intent=False)
@@ -188,7 +188,7 @@ def prune(workspace: Workspace, injector: CrashInjector) -> None:
     # Prune one effect per transaction, so that crashes also fall between transactions.
     pruning.PRUNE_KEYS_MAX = 1  # type: ignore[misc]  # child process only
     with workspace.open() as j, injector.armed():
-        j.prune_effects(
+        j.store.prune_effects(
             settled_before=time.time_ns(), keep=lambda record: str(record.key[1]).startswith("authoritative")
         )
 

@@ -145,7 +145,7 @@ def test_racing_commands_are_stored_once_despite_kills(
     with journal.open(location, state=BALANCE) as j:
         answers = read_lines(tmp_path / "answers") + [answer(j, each, KILLS) for each in requests]
         events = list(j.read())
-        assert list(j.verify(deep=True)) == []
+        assert list(j.store.verify(deep=True)) == []
     check_balances(events)
     stored = defaultdict(list)
     for event in events[len(ACCOUNTS) :]:

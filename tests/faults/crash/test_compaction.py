@@ -53,17 +53,17 @@ def fill(workspace: Workspace) -> None:
 
 
 def compact(j: journal.Journal) -> None:
-    j.compact(SHORT, THROUGH)
+    j.store.compact(SHORT, THROUGH)
 
 
 def reset(j: journal.Journal) -> None:
-    if j.epoch(SHORT) == 1:
-        j.reset(SHORT)
+    if j.store.epoch(SHORT) == 1:
+        j.store.reset(SHORT)
 
 
 def compact_after_a_reset(j: journal.Journal) -> None:
     reset(j)
-    j.compact(SHORT, THROUGH)
+    j.store.compact(SHORT, THROUGH)
 
 
 class Case(NamedTuple):
@@ -85,7 +85,9 @@ WHOLE = [str(number) for number in range(1, SIZE + 1)]
 DROPPED = list(range(1, THROUGH + 1))
 CASES = {
     "compact": Case(compact, nothing, [(1, 0, WHOLE), (1, THROUGH, ["6"])], DROPPED),
-    "compact-further": Case(compact, lambda j: j.compact(SHORT, 2), [(1, 2, WHOLE[2:]), (1, THROUGH, ["6"])], DROPPED),
+    "compact-further": Case(
+        compact, lambda j: j.store.compact(SHORT, 2), [(1, 2, WHOLE[2:]), (1, THROUGH, ["6"])], DROPPED
+    ),
     "reset": Case(reset, nothing, [(1, 0, WHOLE), (2, 0, [])], []),
     "reset-compacted": Case(reset, compact, [(1, THROUGH, ["6"]), (2, 0, [])], DROPPED),
     "compact-reset": Case(compact_after_a_reset, nothing, [(1, 0, WHOLE), (2, 0, []), (2, THROUGH, [])], DROPPED),
@@ -108,29 +110,29 @@ def finish_compaction(workspace: Workspace, name: str, other: bool) -> None:
     """Repeat the call without a crash or, if `other` is true, compact the other stream."""
     with workspace.open() as j:
         if other:
-            j.compact(OTHER, SIZE + 1)
+            j.store.compact(OTHER, SIZE + 1)
         else:
             CASES[name].act(j)
 
 
 def read_stream_state(workspace: Workspace) -> StreamState:
     with workspace.open() as j:
-        floor = j.floor(SHORT)
-        if floor and j.epoch(SHORT) == 1:
+        floor = j.store.floor(SHORT)
+        if floor and j.store.epoch(SHORT) == 1:
             for stream in (SHORT, None):
                 with pytest.raises(CompactedCursorError):
                     j.read(stream, after=floor - 1)
         operations = list(j.read(SHORT, after=floor))
         assert [c.sequence for c in operations] == (list(range(SIZE - len(operations) + 1, SIZE + 1)))
-        everything = j.read(after=max(floor, j.floor(OTHER)))
+        everything = j.read(after=max(floor, j.store.floor(OTHER)))
         others = [c.op_id for c in everything if c.stream == OTHER]
         return StreamState(
-            epoch=j.epoch(SHORT),
+            epoch=j.store.epoch(SHORT),
             floor=int(floor),
             operations=[c.op_id for c in operations],
-            resent=[] if j.epoch(SHORT) > 1 else [resend(j, number) for number in range(1, SIZE + 1)],
+            resent=[] if j.store.epoch(SHORT) > 1 else [resend(j, number) for number in range(1, SIZE + 1)],
             others=others,
-            findings=[repr(finding) for finding in j.verify()],
+            findings=[repr(finding) for finding in j.store.verify()],
             deleted=[at for at in range(1, SIZE + 3) if not payload_at(j, at)],
             pending=pending_deletions(j),
         )
@@ -209,7 +211,7 @@ def compact_on_signal(workspace: Workspace, streams: list[str]) -> list[int]:
         floors = []
         for through in range(20, MANY + 1, 20):
             for stream in streams:
-                floors.append(int(j.compact(stream, through)))
+                floors.append(int(j.store.compact(stream, through)))
                 assert floors[-1] >= through
         return floors
 
@@ -235,8 +237,8 @@ def inspect_streams(workspace: Workspace) -> tuple[list[int], list[str], int, li
     """Return the floors, the findings, the number of remaining payloads and the pending deletions."""
     with workspace.open() as j:
         return (
-            [int(j.floor(stream)) for stream in (SHORT, OTHER)],
-            [repr(finding) for finding in j.verify()],
+            [int(j.store.floor(stream)) for stream in (SHORT, OTHER)],
+            [repr(finding) for finding in j.store.verify()],
             sum(bool(payload_at(j, at)) for at in range(1, MANY + 1)),
             pending_deletions(j),
         )

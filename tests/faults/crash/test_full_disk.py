@@ -13,7 +13,6 @@ import pytest
 
 import journal
 from journal import Accepted, current_attempt
-from journal.admin import Admin
 from journal.errors import JournalFullError, JournalUnavailableError
 from tests.faults.crash.support.renewals import MOMENTS, renew_despite_full_disk
 from tests.faults.crash.support.service import lmdb_of
@@ -84,7 +83,7 @@ def inspect_journal(path: pathlib.Path, *, readonly: bool) -> tuple[list[tuple[s
     with journal.open(path, readonly=readonly) as j:
         operations = [(c.stream, c.op_id) for c in j.read()]
         phases = {repr(record.key): record.phase for record in j.effects()}
-        return operations, phases, [finding.problem for finding in j.verify()]
+        return operations, phases, [finding.problem for finding in j.store.verify()]
 
 
 def check(path: pathlib.Path, outside: pathlib.Path, processes: Processes) -> None:
@@ -147,7 +146,7 @@ def test_commands_that_fill_a_disk_keep_their_keys(processes: Processes, disk: p
         for index, count in enumerate(counts):
             for number in range(count + 1):
                 assert [event.repeated for event in pay(j, f"{index}/{number}")] == [number < count] * len(WALLETS)
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []
 
 
 @pytest.mark.parametrize("moment", MOMENTS)
@@ -163,7 +162,7 @@ def test_backup_and_restore_can_target_a_mount_point(disk: pathlib.Path, outside
     with journal.open(outside / "journal") as j:
         j.append("s", 1, op_id="1")
         if by == "backup":
-            assert j.backup(disk) == 1
+            assert j.store.backup(disk) == 1
     if by == "restore":
         assert journal.restore(outside / "journal", disk) == 1
 
@@ -286,7 +285,7 @@ def test_backup_on_a_full_disk_opens_once_there_is_space(processes: Processes, d
     path = disk / "journal"
     with journal.open(path) as j:
         j.append("s", 1, op_id="1")
-        j.backup(disk / "backup")
+        j.store.backup(disk / "backup")
     fill(disk)
 
     with pytest.raises(JournalFullError):
@@ -334,7 +333,7 @@ def test_running_effects_store_their_outcomes_on_a_full_mirror(disk: pathlib.Pat
         for send, call in zip(sends, calls, strict=True):  # Separate commits need the most space.
             send.open()
             assert call.result() == Accepted("m" * 1000, "run")
-        assert Admin(j).status().mirror_problem
+        assert j.admin.status().mirror_problem
 
         (disk / "ballast").unlink()
         j.append("orders", {}, op_id="after")

@@ -57,5 +57,5 @@ def test_map_grows_under_threads_of_several_processes(processes: Processes, work
     with journal.open(workspace.path, _map_size=MAP_BYTES_MIN) as j:
         assert sorted(positions) == [c.position for c in j.read()]
         assert len(list(j.effects(phase="accepted"))) == PROCESSES * THREADS * ROUNDS
-        assert j.stats().map_bytes > 16 * MAP_BYTES_MIN
-        assert list(j.verify()) == []
+        assert j.store.stats().map_bytes > 16 * MAP_BYTES_MIN
+        assert list(j.store.verify()) == []

@@ -23,7 +23,7 @@ def kill_midway(event, state):
     if next(calls) == 300:
         os.kill(os.getpid(), signal.SIGKILL)
 
-journal.open(sys.argv[1], validate=kill_midway).import_events(map(json.loads, sys.stdin))
+journal.open(sys.argv[1], validate=kill_midway).store.import_events(map(json.loads, sys.stdin))
 """
 
 
@@ -59,12 +59,12 @@ def test_killed_import_is_completed_and_exports_its_input(
     with journal.open(location, events=dict) as j:
         stored = len(list(j.read()))
         assert 0 < stored < len(rows)
-        assert j.import_events(rows) == len(rows) - stored
+        assert j.store.import_events(rows) == len(rows) - stored
         with j.consumer("replies", intents=intents, start="beginning", concurrency=2):
             j.wait_for_cursor("replies", j.head())
         j.recover(intents=intents)
         assert list(j.effects()) == []
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []
         exported = [json.loads(json.dumps(vars(event))) for event in j.read()]
 
     for line, row in zip(exported, rows, strict=True):

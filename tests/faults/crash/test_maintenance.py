@@ -26,7 +26,7 @@ def path_in(workspace: Workspace, name: str) -> pathlib.Path:
 
 def replace(workspace: Workspace, injector: CrashInjector, name: str) -> None:
     with workspace.open() as j, injector.armed():
-        getattr(j, name)()
+        getattr(j.store, name)()
 
 
 def vacuum(workspace: Workspace, injector: CrashInjector) -> None:
@@ -39,7 +39,7 @@ def reindex(workspace: Workspace, injector: CrashInjector) -> None:
 
 def back_up(workspace: Workspace, injector: CrashInjector) -> None:
     with workspace.open(readonly=True) as j, injector.armed():
-        j.backup(path_in(workspace, BACKUP))
+        j.store.backup(path_in(workspace, BACKUP))
 
 
 def restore(workspace: Workspace, injector: CrashInjector) -> None:
@@ -74,13 +74,13 @@ def inspect_journal(workspace: Workspace) -> State:
 def inspect_copy(path: str) -> tuple[int, list[str], list[str], bool]:
     """Return a copy's head before its gap, its operation IDs and findings, and whether it is marked as restored."""
     with journal.open(path, events=Delivery, create=False) as j:
-        restored = j.restored()
+        restored = j.admin.restored()
         operations = [committed.op_id for committed in j.read()]
-        (gap,) = (entry for entry in j.log() if entry.kind == "gap")
+        (gap,) = (entry for entry in j.store.log() if entry.kind == "gap")
         return (
             gap.fields["backup_head"],
             operations,
-            [repr(one) for one in j.verify()],
+            [repr(one) for one in j.store.verify()],
             restored is not None and restored.head == gap.fields["first"] - 1,
         )
 
@@ -201,7 +201,7 @@ def fill_disk(workspace: Workspace) -> list[str]:
             j.append(STREAM, Delivery("authoritative", "x" * 2_000), op_id=f"{number}")
         before = resource.getrlimit(resource.RLIMIT_FSIZE)
         resource.setrlimit(resource.RLIMIT_FSIZE, (100_000, before[1]))
-        for call in (j.vacuum, j.reindex, lambda: j.backup(path_in(workspace, BACKUP))):
+        for call in (j.store.vacuum, j.store.reindex, lambda: j.store.backup(path_in(workspace, BACKUP))):
             try:
                 call()
             except journal.JournalError as error:
@@ -209,10 +209,10 @@ def fill_disk(workspace: Workspace) -> list[str]:
         resource.setrlimit(resource.RLIMIT_FSIZE, before)
         assert {path.name for path in workspace.path.iterdir()} == JOURNAL_FILES
         assert not [path for path in workspace.path.parent.iterdir() if BACKUP in path.name]
-        j.vacuum()
-        j.reindex()
-        assert j.backup(path_in(workspace, BACKUP)) == j.head() == 100
-        assert list(j.verify()) == []
+        j.store.vacuum()
+        j.store.reindex()
+        assert j.store.backup(path_in(workspace, BACKUP)) == j.head() == 100
+        assert list(j.store.verify()) == []
     return raised
 
 

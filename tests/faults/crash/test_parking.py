@@ -117,7 +117,7 @@ def test_parked_events_start_nothing_and_run_once_when_retried(
     positions: list[int] = []
     starts_at_park = []
     with journal.open(location) as j:
-        admin, service = Admin(j), Service(processes, location, tmp_path)
+        admin, service = j.admin, Service(processes, location, tmp_path)
         for number in range(PARKS):
             while len(positions) < min(number + EVENTS_AHEAD, PARKS):
                 positions.append(j.append("orders", 1, op_id=str(len(positions))).position)
@@ -137,7 +137,7 @@ def test_parked_events_start_nothing_and_run_once_when_retried(
                 if number % 20 == 19:
                     wait_until(partial(have_run, admin, positions[number]))
         processes.end()
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []
 
     provider = FileProvider(tmp_path / "provider")
     assert {provider.requests((str(number), step)) for number in range(PARKS) for step in STEPS} == {1}
@@ -154,7 +154,7 @@ def crash_at_poison(location: Path) -> None:
 def test_retry_that_kills_its_process_is_given_up(processes: Processes, tmp_path: Path) -> None:
     location = tmp_path / "journal"
     with journal.open(location) as j:
-        admin, position = Admin(j), j.append("orders", 1, op_id="poison").position
+        admin, position = j.admin, j.append("orders", 1, op_id="poison").position
         worker = processes.start(serve, str(location), tmp_path, 1)
         wait_until(partial(try_park, admin, position))
         worker.kill()

@@ -58,4 +58,4 @@ def test_event_that_has_killed_three_processes_runs_alone(processes: Processes, 
         expected = ["ann/charge", *interrupted, POISON, "eve/refund", "fay/charge"]
         assert [name for name, _ in payments.provider.received()] == expected
         assert {record.key for record in j.effects(phase="accepted")} == set(expected)
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []

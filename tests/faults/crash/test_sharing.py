@@ -76,7 +76,7 @@ def hold_reading(workspace: Workspace, *, readonly: bool = False) -> int:
 def count_and_verify(workspace: Workspace) -> tuple[int, list[str]]:
     """Return the number of operations and the problems found by `verify`."""
     with workspace.open(wait_timeout=0.3) as j:
-        return len(list(j.read())), [finding.problem for finding in j.verify()]
+        return len(list(j.read())), [finding.problem for finding in j.store.verify()]
 
 
 def hold_and_use(workspace: Workspace) -> int:
@@ -102,7 +102,7 @@ def hard_link_copy(workspace: Workspace) -> Workspace:
 
 def vacuum(workspace: Workspace) -> None:
     with workspace.open() as j:
-        j.vacuum()
+        j.store.vacuum()
 
 
 @pytest.mark.parametrize("is_link_first", [False, True])
@@ -253,7 +253,7 @@ def commit_with_killed_reader(workspace: Workspace) -> tuple[int, int]:
             for index in range(number):
                 name = f"cursor {index % 50}"
                 j.save_cursor(name, 0 if j.cursor(name) else position)  # An unchanged cursor needs no commit.
-            return j.stats().file_bytes
+            return j.store.stats().file_bytes
 
         before = commit(100)
         store: Any = j._store

@@ -103,11 +103,11 @@ def try_all(workspace: Workspace, j: journal.Journal) -> ProbeResults:
     (committed,) = j.read(limit=1)
     key = key_of(committed)
     record = j.get_effect(key)
-    assert [event.phase for event in j.history(key)][-1:] == ([record.phase] if record else [])
-    assert list(j.verify()) == []
+    assert [event.phase for event in j.store.history(key)][-1:] == ([record.phase] if record else [])
+    assert list(j.store.verify()) == []
     assert j.streams() == [STREAM]
     assert j.head() >= 1
-    assert j.stats().operations >= 1
+    assert j.store.stats().operations >= 1
     assert [found.key for found in j.unfinished()] == ([key] if record and record.phase == "intent" else [])
     runs: list[str] = []
     pids: set[int] = set()

@@ -63,7 +63,7 @@ def assert_reads_equal_filters(location: str, tag: Tag[Registered], *, readonly:
 
 def assert_verifies(location: str, tag: Tag[Registered]) -> None:
     with journal.open(location, events=Registered, tags=[tag]) as j:
-        assert list(j.verify(deep=True)) == []
+        assert list(j.store.verify(deep=True)) == []
 
 
 @contextlib.contextmanager

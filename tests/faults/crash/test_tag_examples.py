@@ -105,7 +105,7 @@ class Competition:
             events = list(j.read())
             for name, rounds in self._rounds.items():
                 EXAMPLES[name].check([event.data for event in events], rounds, CLIENTS)
-            assert list(j.verify(deep=True)) == []
+            assert list(j.store.verify(deep=True)) == []
 
         accepted: dict[str, list[int]] = {}
         for key, positions in read_lines(self._answers):

@@ -24,7 +24,7 @@ def serve(club: Club, j: Journal, injector: CrashInjector, phases: list[str]) ->
 
     def fire() -> None:
         club.clock.advance(PERIOD)
-        j.fire_timers()
+        j.admin.fire_timers()
 
     actions: list[Callable[[], object]] = [partial(club.enrol, j), fire, partial(club.recover, j)]
     for phase, action in zip(PHASES, actions, strict=True):
@@ -61,7 +61,7 @@ def restart_and_check(club: Club, location: str | Path) -> None:
         waiting = [member for member in ("ann", "bob", "cy") if history(j, member) == ["joined"]]
         assert members_with_timers(j) == waiting
         club.enrol(j)
-        assert j.fire_timers() == 0
+        assert j.admin.fire_timers() == 0
         club.clock.advance(PERIOD)
         club.finish_and_check(j)
 

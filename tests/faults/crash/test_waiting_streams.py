@@ -10,7 +10,6 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal, Retry
-from journal.admin import Admin
 from tests.support.live_payments import NAME, Payments, append, open_with
 from tests.support.processes import KILLED, Processes, crash, receive_from_parent, send_to_parent
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
@@ -51,7 +50,7 @@ def wait_until_waiting(j: Journal, *expected: tuple[str, str, int]) -> None:
     """Wait until the status lists these events, each with its reason and its number of attempts."""
 
     def is_listed() -> bool:
-        waiting = [each for cursor in Admin(j).status().cursors for each in cursor.waiting]
+        waiting = [each for cursor in j.admin.status().cursors for each in cursor.waiting]
         return tuple((each.op_id, each.reason, each.attempts) for each in waiting) == expected
 
     wait_until(is_listed)
@@ -104,7 +103,7 @@ def die_in_effect(payments: Payments, event: Committed) -> list[Intent]:
 def test_resend_fails_after_three_crashes_although_other_streams_make_progress(
     processes: Processes, location: str, j: Journal, payments: Payments, intents: Intents
 ) -> None:
-    admin, poison = Admin(j), append(j, "gone/charge", "eve/charge")
+    admin, poison = j.admin, append(j, "gone/charge", "eve/charge")
     worker = processes.start(consume, location, payments, without_tenants)
     wait_until_waiting(j, ("gone/charge", "error", 1), ("eve/charge", "error", 1))
     worker.kill()
@@ -140,7 +139,7 @@ def test_resend_fails_after_three_crashes_although_other_streams_make_progress(
 def test_deaths_between_the_attempts_of_a_resend_do_not_count_against_it(
     processes: Processes, location: str, j: Journal, payments: Payments
 ) -> None:
-    admin, failing = Admin(j), append(j, "gone/charge")
+    admin, failing = j.admin, append(j, "gone/charge")
     worker = processes.start(consume, location, payments, die_in_intents)
     wait_until_waiting(j, ("gone/charge", "error", 1))
     worker.kill()

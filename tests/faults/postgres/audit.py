@@ -28,7 +28,7 @@ class Audit:
         is_last = False
         while not is_last:
             is_last = self._stopped.wait(0.1)
-            self._seen += self._journal.log(after=len(self._seen))
+            self._seen += self._journal.store.log(after=len(self._seen))
 
     def check(self, keys: Iterable[str]) -> None:
         """Assert that exactly these keys were delivered, once each, and that the log is intact and was read in full."""
@@ -38,9 +38,9 @@ class Audit:
         assert [key for key, _ in received] == sorted(keys)
         for record in self._journal.effects(phase="accepted"):
             assert (record.key if isinstance(record.key, str) else record.key[-1], record.proof) in received
-        assert self._seen == list(self._journal.log())
-        assert list(self._journal.verify()) == []
-        assert self._journal.restored() is None
+        assert self._seen == list(self._journal.store.log())
+        assert list(self._journal.store.verify()) == []
+        assert self._journal.admin.restored() is None
 
     def close(self) -> None:
         self._stopped.set()

@@ -12,7 +12,6 @@ from typing import Any
 import pytest
 
 import journal
-from journal.admin import Admin
 from tests.integration.docs.pages import ROOT, read_blocks
 from tests.support.cli import fill, run
 from tests.support.outbox import call_function
@@ -30,7 +29,7 @@ def test_16_simultaneous_first_opens_share_one_journal(postgres_url: str) -> Non
     def append(number: int) -> int:
         barrier.wait()
         with journal.open(postgres_url) as j:
-            assert j.restored() is None
+            assert j.admin.restored() is None
             return j.append("s", number, op_id=str(number)).sequence
 
     barrier = threading.Barrier(16)
@@ -61,19 +60,19 @@ def test_each_role_can_do_only_its_own_work(new_cluster: Any, tmp_path: Path) ->
                 j.enqueue(connection, "s", 1, op_id=url)
         with pytest.raises(InsufficientPrivilege), connect(reader) as connection:
             j.enqueue(connection, "s", 1, op_id="reader")
-        j.backup(tmp_path / "backup")
+        j.store.backup(tmp_path / "backup")
     for url, statement in ((enqueuer, "TABLE outbox"), (enqueuer, "TABLE log"), (writer, "DELETE FROM map")):
         with pytest.raises(InsufficientPrivilege):
             sql(url, statement)
     with journal.open(writer) as j:
         assert j.drain() == 2
         j.save_cursor("mailer", 0)
-        assert Admin(j).move_cursor("mailer", "end", actor="eve", reason="old").events == 2
+        assert j.admin.move_cursor("mailer", "end", actor="eve", reason="old").events == 2
     assert run("store", "verify", reader).exit_code == 0
     assert "owns the schema" in run("store", "move", writer, tmp_path / "new").output
     assert run("store", "move", owner, tmp_path / "new").exit_code == 0
     with journal.open(tmp_path / "new") as j:
-        assert [each.action for each in Admin(j).status().cursors[0].actions] == ["move"]
+        assert [each.action for each in j.admin.status().cursors[0].actions] == ["move"]
 
 
 def test_documented_statements_reduce_a_writer_to_a_reader(new_cluster: Any) -> None:
@@ -218,7 +217,7 @@ def test_planted_routines_are_never_called(new_cluster: Any) -> None:
         with connect(url) as connection:
             j.enqueue(connection, "s", 1, op_id="1")
         assert j.drain() == 1
-        assert j.prune_effects(settled_before=2**62)
+        assert j.store.prune_effects(settled_before=2**62)
     for command in ("stats", "owners", "verify", "vacuum", "restore --mark"):
         assert run("store", *command.split(), url).exit_code == 0, command
     assert run("log", url).exit_code == 0

@@ -34,7 +34,7 @@ def append(j: Journal, name: str) -> Any:
 
 
 def resolve(j: Journal, name: str) -> None:
-    j.resolve(name, Accepted(1, "resolve"), expected_position=j.history(name)[-1].position, reason="test")
+    j.resolve(name, Accepted(1, "resolve"), expected_position=j.store.history(name)[-1].position, reason="test")
 
 
 def conflict(j: Journal, name: str) -> int:
@@ -50,12 +50,12 @@ CASES: dict[str, dict[str, tuple[Call, Call]]] = {
         "cursor": (lambda j, name: j.save_cursor(name, 1), Journal.cursor),
         "head": (append, lambda j, _: j.head()),
         "wait": (append, lambda j, _: j._wait(0)),
-        "log": (append, lambda j, _: list(j.log())),
+        "log": (append, lambda j, _: list(j.store.log())),
         "load": (append, lambda j, name: j.load(name).state.n),
         "sequence": (append, Journal.sequence),
         "streams": (append, lambda j, _: j.streams()),
         "get_effect": (resolve, Journal.get_effect),
-        "history": (resolve, Journal.history),
+        "history": (resolve, lambda j, name: j.store.history(name)),
         "unfinished": (resolve, lambda j, _: j.unfinished()),
         "effects": (resolve, lambda j, _: list(j.effects())),
         "step": (lambda j, name: j.step(name, lambda: 1), lambda j, name: j.step(name, lambda: 2)),
@@ -129,7 +129,7 @@ def test_observed_commit_survives_a_crash(
             seen = read(j, name)
         j = open_()
         assert (read(j, name) == seen) is has_barrier, name
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
 
 
 @pytest.mark.parametrize("has_barrier", [True, False], ids=["intact", "control"])

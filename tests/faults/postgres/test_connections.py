@@ -10,7 +10,6 @@ import pytest
 
 from journal import Accepted, Committed, Intent, NotPerformed
 from journal._runtime.handle import import_postgres
-from journal.admin import Admin
 from journal.errors import JournalUnavailableError
 from tests.faults.postgres import hosts
 from tests.faults.postgres.audit import IS_FULL, Audit, Open
@@ -37,7 +36,7 @@ def test_interrupted_commit_is_applied_once_and_blocks_no_other_host(
         call = BackgroundCall(lambda: provider.effect(j, key))
         wait_for(stall.reached)
         if message == "request" and offset in range(-SYNC_BYTES, 0):  # The server commits without the Sync message.
-            wait_until(lambda: len(other.history(key)) > skip, is_expensive=True)
+            wait_until(lambda: len(other.store.history(key)) > skip, is_expensive=True)
         other.append("s", 1, op_id=key)
         if fault == "cut":
             cut(stall.client, stall.server)
@@ -67,7 +66,7 @@ def test_stalled_request_is_resent_and_cannot_undo_a_later_write(proxy: Proxy, o
     j = open_journal(proxy.url, wait_timeout=10)
     stall = proxy.stall = Stall("request", 0)
     recorded = j.append("s", 1, op_id="1")
-    j.reset("s")
+    j.store.reset("s")
     stall.released.set()
     wait_for(stall.disconnected)
 
@@ -106,7 +105,7 @@ def test_abandoned_intent_does_not_block_its_key(
     assert provider.received() == []
     assert provider.effect(other := open_journal(), "k").via == "run"
     assert phases(other, "k").count("intent") == 1 + is_retry + arrives_first
-    assert list(other.verify()) == []
+    assert list(other.store.verify()) == []
 
 
 def wait_for_delivery(provider: FileProvider) -> None:
@@ -192,7 +191,7 @@ def test_silent_owner_reports_that_it_never_ran_its_uncertain_effect(
 
     wait_until(lambda: "late" in phases(other, "mail"), is_expensive=True)
     silent.close()
-    assert (other.history("mail")[-1].reason, provider.received()) == ("failed", [])
-    Admin(other).resolve("mail", NotPerformed("never started"), actor="eve", reason="reported by its owner")
+    assert (other.store.history("mail")[-1].reason, provider.received()) == ("failed", [])
+    other.admin.resolve("mail", NotPerformed("never started"), actor="eve", reason="reported by its owner")
     assert other.recover(intents=mails).stopped is None
     assert provider.requests("ann") == 1

@@ -139,7 +139,7 @@ def test_notices_resume_after_a_failover_that_loses_an_announced_event(
         shop.order()
 
         fail_over()
-        wait_until(shop.web.restored, is_expensive=True)
+        wait_until(shop.web.admin.restored, is_expensive=True)
         shop.web.confirm_restored(without_logs=True)
 
         shop.order_until_listening(proxy.url)

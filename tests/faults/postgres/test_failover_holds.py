@@ -244,7 +244,7 @@ def test_failover_under_load_holds_only_the_customers_who_lost_an_order_and_char
     books = [(customer, "books") for customer in regulars + newcomers + unlucky + racing]
     lamps = [(customer, "lamp") for customer in unaffected + resend_late + silent]
     assert shop.count_charges() == Counter(books + lamps)
-    assert list(shop.clients[0].verify()) == []
+    assert list(shop.clients[0].store.verify()) == []
     print(f"the standby lacked {lag_seconds:.1f} seconds; {len(held)} streams were held; {len(shop.charges)} charges")
 
 

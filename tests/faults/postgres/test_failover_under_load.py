@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 from journal import Accepted, Journal, NotPerformed
-from journal.admin import Admin
 from tests.faults.postgres.audit import Restore
 from tests.faults.postgres.shop import ROUTES, Order, Provider, new_orders, open_shop, request, work
 from tests.support.cli import run_json
@@ -62,7 +61,7 @@ def test_failover_starts_no_effect_until_it_is_confirmed_and_then_repeats_and_co
         fail_over()
         orders += new
         request(j, provider, orders)
-        wait_until(lambda: {each.reason for each in Admin(j).consumers()} == {"restored"}, is_expensive=True)
+        wait_until(lambda: {each.reason for each in j.admin.consumers()} == {"restored"}, is_expensive=True)
         assert (provider.attempts(after=crashed_at), provider.lookups()) == ([], [])
 
         client_log = tmp_path / "client.log"
@@ -73,7 +72,7 @@ def test_failover_starts_no_effect_until_it_is_confirmed_and_then_repeats_and_co
         # operator releases those streams without looking.
         (status,) = run_json("status", proxy.url)
         assert {loss["state"] for loss in status["lost"]} == {"changed"}
-        assert Admin(j).release([loss["name"] for loss in status["lost"]], **BY).still_held == 0
+        assert j.admin.release([loss["name"] for loss in status["lost"]], **BY).still_held == 0
         decisions: Counter[str] = Counter()
 
         def has_ended(order: Order) -> bool:
@@ -82,7 +81,7 @@ def test_failover_starts_no_effect_until_it_is_confirmed_and_then_repeats_and_co
         for order in orders:  # Each order gets its own timeout, because together they take long on a busy machine.
             wait_until(partial(has_ended, order), is_expensive=True)
         wait_until(lambda: operate(j, provider, decisions) and have_ended(provider, orders), is_expensive=True)
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []
 
     for worker in workers:
         worker.send("stop")
@@ -103,7 +102,7 @@ def have_ended(provider: Provider, orders: list[Order]) -> bool:
 
 def operate(j: Journal, provider: Provider, decisions: Counter[str]) -> bool:
     """Decide what blocks the consumers from the provider's records. Return whether they had already finished."""
-    admin = Admin(j)
+    admin = j.admin
     for record in list(j.effects(phase="uncertain")):
         order_id, action = str(record.key[0]), str(record.key[-1])
         outcome = Accepted(action) if provider.deliveries()[action, order_id] else NotPerformed("checked")

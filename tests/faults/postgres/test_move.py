@@ -21,7 +21,6 @@ from journal._backends.lmdb import endpoint
 from journal._format.records import OperationRecord, PrunedRecord, StepRecord
 from journal._runtime.locations import migrate, move
 from journal._storage import IDENTITIES, Pending, Write, digest, identity_key
-from journal.admin import Admin
 from tests.support.cli import fill, run
 from tests.support.postgres import connect, sql
 
@@ -57,15 +56,15 @@ def new_pair(new_locations: Callable[[], list[str]]) -> Callable[[], list[str]]:
 
 def contents(location: str | Path) -> list[Any]:
     with journal.open(location, state=COUNT, readonly=True) as j:
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []
         return [
             j.journal_id,
-            list(j.log()),
+            list(j.store.log()),
             list(j.effects()),
             j.cursors(),
             j.load("orders"),
-            Admin(j).outbox(),
-            j.restored(),
+            j.admin.outbox(),
+            j.admin.restored(),
         ]
 
 
@@ -253,10 +252,10 @@ def test_records_rewritten_after_the_first_pass_are_copied_again(new_pair: Any) 
     with pytest.raises(journal.errors.JournalUnavailableError, match="incomplete copy"):
         journal.open(target)
     with journal.open(source, state=COUNT) as j:
-        j.compact("orders", 1)
+        j.store.compact("orders", 1)
         j.save_cursor("mailer", j.head())
-        assert j.prune_effects(settled_before=2**62) == 2
-        j.reset("many")
+        assert j.store.prune_effects(settled_before=2**62) == 2
+        j.store.reset("many")
     expected = contents(source)
     move(source, target)
     assert contents(target) == expected
@@ -264,7 +263,7 @@ def test_records_rewritten_after_the_first_pass_are_copied_again(new_pair: Any) 
         with pytest.raises(journal.errors.EffectPrunedError):
             j.effect(("mail", 1), run=lambda: "again")
         assert j.append("orders", {}, op_id="next").sequence == 3
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []
 
 
 @contextlib.contextmanager
@@ -375,7 +374,7 @@ def test_verify_reports_a_record_that_the_other_store_cannot_hold(
 ) -> None:
     with journal.open(postgres_url if store == "postgres" else tmp_path) as j:
         j._handle.group.commit([Pending(Write(records=[record]))])
-        assert [(finding.table, finding.position) for finding in j.verify()] == [("log", 1)]
+        assert [(finding.table, finding.position) for finding in j.store.verify()] == [("log", 1)]
 
 
 def test_move_loses_no_outbox_entry(new_postgres_url: Any, tmp_path: Path) -> None:

@@ -11,7 +11,6 @@ from unittest import mock
 import journal
 from journal import Committed, Intent, Retry
 from journal._runtime.handle import import_postgres
-from journal.admin import Admin
 from tests.faults.postgres.audit import IS_FULL
 from tests.support.network import Proxy
 from tests.support.postgres import Cluster, sql
@@ -97,6 +96,6 @@ def test_outage_with_effects_in_progress_needs_no_operator(
             worker.value()
 
         assert [key for key, _ in provider.received()] == sorted(event.op_id for event in events)
-        assert not Admin(j).status().needs_operator
-        assert list(j.verify()) == []
-        assert [entry for entry in j.log() if entry.fields.get("phase") == "uncertain"] == []
+        assert not j.admin.status().needs_operator
+        assert list(j.store.verify()) == []
+        assert [entry for entry in j.store.log() if entry.fields.get("phase") == "uncertain"] == []

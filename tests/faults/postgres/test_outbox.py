@@ -13,7 +13,6 @@ from typing import Any
 import pytest
 
 import journal
-from journal.admin import Admin
 from tests.support.postgres import connect, sql
 
 pytestmark = pytest.mark.postgres
@@ -55,8 +54,8 @@ def test_log_matches_the_table_despite_rollbacks_refusals_and_a_long_transaction
         assert j.drain() == 1
         tail()
         assert [one.data for one in seen] == [*expected, -1]
-        assert [(entry.op_id, bool(entry.reason)) for entry in Admin(j).outbox()] == [("7", True)]
-        assert list(j.verify()) == []
+        assert [(entry.op_id, bool(entry.reason)) for entry in j.admin.outbox()] == [("7", True)]
+        assert list(j.store.verify()) == []
 
 
 DRAINER = """
@@ -85,9 +84,9 @@ def test_drainer_killed_at_its_commit_leaves_each_entry_in_one_place(
             for stream in "abc":
                 j.enqueue(connection, stream, 1, op_id="1")
         assert subprocess.call([sys.executable, "-c", DRAINER, postgres_url, moment]) == -signal.SIGKILL
-        assert (j.head(), len(Admin(j).outbox())) == (logged, 3 - logged)
+        assert (j.head(), len(j.admin.outbox())) == (logged, 3 - logged)
         j.drain()
-        assert ([one.stream for one in j.read()], Admin(j).outbox(), list(j.verify())) == (["a", "b", "c"], [], [])
+        assert ([one.stream for one in j.read()], j.admin.outbox(), list(j.store.verify())) == (["a", "b", "c"], [], [])
 
 
 @pytest.mark.parametrize("loser", ["compact", "save_cursor"])
@@ -99,7 +98,10 @@ def test_compact_and_save_cursor_cannot_both_succeed(
             calls.popitem()[1](fast)
         return execute(statement, *arguments)
 
-    calls: dict[str, Any] = {"compact": lambda j: j.compact("s", 1), "save_cursor": lambda j: j.save_cursor("c", 0)}
+    calls: dict[str, Any] = {
+        "compact": lambda j: j.store.compact("s", 1),
+        "save_cursor": lambda j: j.save_cursor("c", 0),
+    }
     with journal.open(postgres_url) as slow, journal.open(postgres_url) as fast:
         slow.append("s", 1, op_id="1")
         client = vars(slow._store)["client"]
@@ -107,7 +109,7 @@ def test_compact_and_save_cursor_cannot_both_succeed(
         monkeypatch.setattr(client, "execute", overtaken)
         with pytest.raises((journal.errors.InvalidCompactionError, journal.errors.CompactedCursorError)):
             calls.pop(loser)(slow)
-        assert (fast.floor("s"), len(fast.cursors())) == ((0, 1) if loser == "compact" else (1, 0))
+        assert (fast.store.floor("s"), len(fast.cursors())) == ((0, 1) if loser == "compact" else (1, 0))
 
 
 CONSUMER = """
@@ -140,7 +142,7 @@ def test_consumer_of_a_frozen_process_is_taken_over_once_it_is_silent(postgres_u
             with subprocess.Popen([*command, "rescuer"], stdout=subprocess.PIPE) as rescuer:
                 assert rescuer.stdout is not None
                 rescuer.stdout.readline()
-                assert [consumer.pid for consumer in Admin(j).consumers()] == [frozen.pid]
+                assert [consumer.pid for consumer in j.admin.consumers()] == [frozen.pid]
                 sql(postgres_url, "UPDATE header SET silent_after = '0'")
         finally:
             frozen.send_signal(signal.SIGCONT)

@@ -40,7 +40,9 @@ add chain inet partition outgoing { type filter hook output priority 0; policy d
 
 
 def late_events(j: Journal) -> dict[Any, str]:
-    return {entry.fields["key"]: entry.fields["reason"] for entry in j.log() if entry.fields.get("phase") == "late"}
+    return {
+        entry.fields["key"]: entry.fields["reason"] for entry in j.store.log() if entry.fields.get("phase") == "late"
+    }
 
 
 @pytest.mark.parametrize("fault", ["suspended", "killed", "cut-off"])
@@ -60,7 +62,7 @@ def test_late_request_of_a_silent_owner_is_not_duplicated(
 
     def call(key: str) -> Any:
         nonlocal now
-        now = j.history(key)[0].at + (hosts.RUN_TIMEOUT + hosts.GRACE) * 10**9 - key.endswith("early")
+        now = j.store.history(key)[0].at + (hosts.RUN_TIMEOUT + hosts.GRACE) * 10**9 - key.endswith("early")
         return j.effect(key, run=lambda: provider.deliver(key), reconcile=reconcile)
 
     def reconcile() -> int | None:

@@ -12,7 +12,6 @@ import pytest
 from journal import Accepted, Committed, Intent, Journal
 from journal._consumers.events.unfinished_effects import RetriedEffects
 from journal._runtime.handle import import_postgres
-from journal.admin import Admin
 from recovery.halts import Halts
 from tests.faults.postgres.audit import Open, Restore
 from tests.support.live_payments import NAME, Payments, append, open_with, wait_for_cursor
@@ -133,7 +132,7 @@ def test_outcome_that_a_failover_has_lost_is_recorded_again_before_its_stream_co
         assert all(found_the_charge)
         assert payments.sent() == ["ann/charge", "bob/charge", "bob/refund"]
         assert accepted(j) == set(payments.sent())
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []
 
 
 @pytest.mark.parametrize("api", APIS)
@@ -163,7 +162,7 @@ def test_waiting_event_that_a_failover_has_lost_does_not_start(
         assert during_the_round == ["eve/charge", "ann/charge", "bob/charge"]
         assert payments.sent() == [*during_the_round, "ann/kept", "ann/refund"]
         assert accepted(j) == set(payments.sent())
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []
 
 
 @pytest.mark.parametrize("concurrency", [1, 4])
@@ -190,7 +189,7 @@ def test_retry_finds_an_orphan_whose_outcome_a_failover_has_lost(
         return [(each.action, each.key) for each in admin.status().cursors[0].parked]
 
     with open_with("sync", proxy.url) as j:
-        admin, ann, bob = Admin(j), append(j, "ann/charge"), append(j, "bob/charge")
+        admin, ann, bob = j.admin, append(j, "ann/charge"), append(j, "bob/charge")
         assert j.recover(NAME, intents=old_intents, start="beginning").stopped
         for position in (ann, bob):
             admin.park_event(NAME, position, force=True, **signed)
@@ -250,4 +249,4 @@ def test_frozen_consumer_repeats_nothing_and_reads_no_further_after_a_takeover(
 
     assert frozen.value() == ["ann/charge", "ann/refund", "ann/mail", "bob/charge", "bob/mail"]
     assert payments.sent() == ["ann/charge", "bob/charge", "ann/refund", "bob/refund", "ann/mail", "bob/mail"]
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []

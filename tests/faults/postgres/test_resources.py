@@ -12,7 +12,6 @@ import pytest
 
 import journal
 from journal import Accepted, Journal
-from journal.admin import Admin
 from journal.errors import JournalFullError, JournalUnavailableError
 from tests.faults.crash.support.renewals import MOMENTS, renew_despite_full_disk
 from tests.faults.postgres import hosts
@@ -72,7 +71,7 @@ def test_journal_is_created_and_marked_without_standard_conforming_strings(
 
     j._store.mark_restored()  # type: ignore[attr-defined]  # only this store has it
 
-    assert j.restored() is not None
+    assert j.admin.restored() is not None
 
 
 def test_reader_works_if_transactions_are_read_only_by_default(cluster: Cluster, open_journal: Open) -> None:
@@ -118,14 +117,14 @@ def test_full_disk_allows_reads_and_loses_no_outcome(
     with pytest.raises(JournalFullError):
         j.append_across([("ann", "t1", "small"), ("bob", "t1", os.urandom(50_000).hex())])
     assert list(j.read()) == []
-    assert Admin(j).status().is_full
+    assert j.admin.status().is_full
     sql(cluster.url, "SELECT barrier() FROM generate_series(1, 1000)")  # as if many handles had read
     assert open_journal(readonly=True).head() == j.head()
     filler.unlink()
 
     assert j.effect(during, run=unused()) == Accepted(os.getpid(), "run")
     provider.effect(j, after)
-    assert not Admin(j).status().is_full
+    assert not j.admin.status().is_full
     audit.check(["before", during, after])
 
 
@@ -144,7 +143,7 @@ def test_full_disk_stores_a_command_with_its_key_or_not_at_all(small_disk: Path,
     assert [event.repeated for event in pay(j, str(count - 1))] == [True, True]
     filler.unlink()
     assert [event.repeated for event in pay(j, str(count))] == [False, False]
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
 
 
 @pytest.mark.needs("root")
@@ -176,7 +175,7 @@ def test_outcome_waits_for_a_free_connection(
         assert not call.is_done
 
     assert (call.result(), len(provider.received())) == (Accepted(os.getpid(), "run"), 1)
-    assert list(j.verify()) == []
+    assert list(j.store.verify()) == []
 
 
 def test_fork_during_an_effect_leaves_the_parent_connected(

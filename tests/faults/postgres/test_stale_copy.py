@@ -16,7 +16,6 @@ from journal._log.cursors import cursor_key
 from journal._runtime.handle import import_postgres
 from journal._runtime.watcher import Watcher
 from journal._storage import read_ahead
-from journal.admin import Admin
 from tests.contract.recovery.payroll import BY, Payroll
 from tests.support.network import Proxy
 from tests.support.postgres import connect, sql
@@ -92,9 +91,9 @@ def test_event_from_the_copy_starts_no_effect_after_an_operators_action(
         payroll.add("ann 2")
         planning.wait_until_entered()
         if action == "pause":
-            Admin(other).pause("wages", **BY)
+            other.admin.pause("wages", **BY)
         else:
-            Admin(other).park_event("wages", payroll.positions["ann 2"], force=True, **BY)
+            other.admin.park_event("wages", payroll.positions["ann 2"], force=True, **BY)
         planning.open()
 
         if action == "pause":
@@ -182,7 +181,7 @@ def test_enqueued_payment_beats_its_timer(
         with connect(postgres_url) as connection:
             other.enqueue(connection, "order", {}, op_id="payment")
 
-        payroll.j.fire_timers()
+        payroll.j.admin.fire_timers()
         wait_until(lambda: len(payroll.paid) == 3)
 
     assert payroll.paid == ["ann 1", "payment", "timeout"]

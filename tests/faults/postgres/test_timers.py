@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from journal import Retry
-from journal.admin import Admin
 from tests.support.cli import json_logger, run_json
 from tests.support.club import PERIOD, Club, history, members_with_timers
 from tests.support.operators import BY
@@ -75,12 +74,12 @@ def test_failover_that_loses_commits_repeats_no_renewal_or_compensation(
         assert history(j, "bob") == {"setting": [], "firing": ["joined"], "decline": ["joined", "due"]}[first_loss]
         club.enrol(j)
         club.clock.advance(PERIOD)
-        assert j.fire_timers() == 0
+        assert j.admin.fire_timers() == 0
         j.confirm_restored(logs=[log])
-        assert j.fire_timers() == 0
+        assert j.admin.fire_timers() == 0
         (status,) = run_json("status", url)
         for loss in status["lost"]:
-            Admin(j).fire_timer(loss["name"], loss["op_id"], **BY)
-        assert Admin(j).release(**BY).still_held == 0
+            j.admin.fire_timer(loss["name"], loss["op_id"], **BY)
+        assert j.admin.release(**BY).still_held == 0
         club.finish_and_check(j)
         assert club.provider.lookups(("bob", "charge")) == []

@@ -174,16 +174,16 @@ def _recovery_violations(location: Path, deliveries: Counter[str]) -> Iterator[s
     providers = Providers(deliveries=deliveries)
     try:
         with contextlib.closing(journal.open(copy, tags=[BY_KIND], grace=0)) as j:
-            yield from (f"verify: {finding}" for finding in j.verify())
+            yield from (f"verify: {finding}" for finding in j.store.verify())
             yield from hidden_events(j)
             first, second = (
-                j.recover(j.floor(), stream=STREAM, intents=providers.intents, on_uncertain="continue")
+                j.recover(j.store.floor(), stream=STREAM, intents=providers.intents, on_uncertain="continue")
                 for _ in range(2)
             )
             if first.stopped or second.stopped or second.ran or second.reconciled:
                 yield f"the first recovery returned {first!r} and the second {second!r}"
             uncertain = {json.dumps(record.key) for record in j.effects(phase="uncertain")}
-            for committed in j.read(STREAM, after=j.floor()):
+            for committed in j.read(STREAM, after=j.store.floor()):
                 name = json.dumps(committed.effect_key(committed.data["kind"]))
                 if deliveries[name] != 1 and not (deliveries[name] == 0 and name in uncertain):
                     yield f"{name} was delivered {deliveries[name]} times"

@@ -78,8 +78,8 @@ def serve(directory: Path, emit: Callable[..., None]) -> None:
                 service.append("one", "two", kind="authoritative")
                 service.recover()
                 if recovered := j.cursor("recovered"):  # 0 if saving the cursor failed.
-                    j.compact("orders", recovered)
-                j.vacuum()
+                    j.store.compact("orders", recovered)
+                j.store.vacuum()
                 service.work("last", kind="deduplicating")
                 return
         except EXPECTED_ERRORS as error:

@@ -23,7 +23,7 @@ def hidden_events(j: Journal) -> Iterator[str]:
 
     A read finds too few events if the disk has an event without its row, and a tag that counts as complete.
     """
-    orders = list(j.read(STREAM, after=j.floor(STREAM)))
+    orders = list(j.read(STREAM, after=j.store.floor(STREAM)))
     for kind in KINDS:
         expected = [order.op_id for order in orders if order.data["kind"] == kind]
         found = [order.op_id for order in j.read(BY_KIND(kind))]

@@ -92,7 +92,9 @@ class Service:
 
     def recover(self) -> None:
         """Recover and save the cursor."""
-        settled = self._journal.recover(self._journal.floor(), intents=self._providers.intents, on_uncertain="continue")
+        settled = self._journal.recover(
+            self._journal.store.floor(), intents=self._providers.intents, on_uncertain="continue"
+        )
         self._journal.save_cursor("recovered", settled, stream=STREAM)
         self._emit("saved", int(settled))
 
@@ -115,7 +117,7 @@ def work(directory: Path, rng: random.Random, emit: Callable[..., None], *, runs
         service.pay(KEYS[0])
         service.quote()
         service.recover()
-        j.compact(STREAM, rng.randrange(1, j.cursor("recovered") + 1))
+        j.store.compact(STREAM, rng.randrange(1, j.cursor("recovered") + 1))
 
         def call(name: int) -> None:
             if name == THREAD_COUNT - 2:
@@ -133,7 +135,7 @@ def work(directory: Path, rng: random.Random, emit: Callable[..., None], *, runs
     with journal.open(directory, grace=0) as j:
         service = Service(j, providers, emit, runs_first=runs_first)
         service.recover()
-        j.vacuum()
+        j.store.vacuum()
         service.append("last", kind="queryable")  # This handle lacks the tag, so it marks the tag as behind.
     with journal.open(directory, tags=[BY_KIND], grace=0) as j:
         Service(j, providers, emit, runs_first=runs_first).build_tag()

@@ -68,7 +68,7 @@ def test_keys_are_distinct_and_round_trip(found: list[Key]) -> None:
         for key in found:
             record = j.get_effect(key)
             assert record is not None
-            event = j.history(key)[-1]
+            event = j.store.history(key)[-1]
             for returned in (record.key, event.key):
                 assert returned == key
                 assert type(returned) is type(key)
@@ -116,7 +116,7 @@ def test_clearing_a_key_does_not_affect_other_keys(found: list[Key]) -> None:
         assert j.get_effect(gone) is None
         assert_same_keys(listed(j.effects()), sorted(rest, key=order))
         assert_same_keys(listed(j.unfinished()), sorted(rest, key=order))
-        assert [event.phase for event in j.history(gone)] == ["intent", "failed", "cleared"]
+        assert [event.phase for event in j.store.history(gone)] == ["intent", "failed", "cleared"]
 
 
 @given(key_lists)

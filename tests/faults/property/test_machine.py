@@ -211,7 +211,7 @@ class JournalMachine(RuleBasedStateMachine):
 
     def copy_tag_records(self) -> None:
         """Give the model the records of tags with which the last call began. The API does not specify their number."""
-        for entry in self.j.log(after=self.model.head):
+        for entry in self.j.store.log(after=self.model.head):
             if entry.kind != "tags":
                 break
             self.model.add_tag_record()
@@ -320,7 +320,7 @@ class JournalMachine(RuleBasedStateMachine):
         for stream, op_id, drawn in drafts:
             content, actor = known.setdefault((stream, op_id), (drawn, ""))
             rows.append({"stream": stream, "op_id": op_id, "data": content, "actor": actor, "at": IMPORTED_AT})
-        self.compare(lambda: self.model.import_events(rows), lambda: self.j.import_events(rows))
+        self.compare(lambda: self.model.import_events(rows), lambda: self.j.store.import_events(rows))
 
     def as_stored(self, stream: str, op_id: str, content: Any) -> Triple:
         """Return a triple with the stored content if its ID is used, because random content rarely makes a repeat."""
@@ -412,7 +412,7 @@ class JournalMachine(RuleBasedStateMachine):
         through = self.cursor_at(number)
         self.compare(
             lambda: self.model.compact(stream, through, past_cursors, past_effects),
-            lambda: self.j.compact(stream, through, past_cursors=past_cursors, past_effects=past_effects),
+            lambda: self.j.store.compact(stream, through, past_cursors=past_cursors, past_effects=past_effects),
         )
 
     @precondition(lambda self: self.model.present())
@@ -423,12 +423,12 @@ class JournalMachine(RuleBasedStateMachine):
         o = known[number % len(known)]
         self.compare(
             lambda: self.model.compact(o.stream, o.position, ["c", "d"], KEYS),
-            lambda: self.j.compact(o.stream, o.position, past_cursors=["c", "d"], past_effects=KEYS),
+            lambda: self.j.store.compact(o.stream, o.position, past_cursors=["c", "d"], past_effects=KEYS),
         )
 
     @rule(stream=st.sampled_from([*STREAMS, "unknown"]))
     def reset(self, stream: str) -> None:
-        self.compare(lambda: self.model.reset(stream), lambda: self.j.reset(stream))
+        self.compare(lambda: self.model.reset(stream), lambda: self.j.store.reset(stream))
 
     # Effects
 
@@ -606,7 +606,7 @@ class JournalMachine(RuleBasedStateMachine):
     def restart(self) -> None:
         self.reopen()
         self.has_restarted = True
-        assert list(self.j.verify(deep=True)) == []
+        assert list(self.j.store.verify(deep=True)) == []
 
     @rule()
     def add_or_remove_the_tag(self) -> None:
@@ -617,7 +617,7 @@ class JournalMachine(RuleBasedStateMachine):
 
     @rule()
     def reindex(self) -> None:
-        self.j.reindex()
+        self.j.store.reindex()
         self.copy_tag_records()
 
     @rule()
@@ -694,13 +694,13 @@ class JournalMachine(RuleBasedStateMachine):
         assert self.j.head() == self.model.head
         assert self.j.streams() == self.model.streams()
         floor = self.model.floor()
-        assert self.j.floor() == floor
+        assert self.j.store.floor() == floor
         assert [plain_operation(c) for c in self.j.read(after=floor)] == [
             (*vars(o).values(), False) for o in self.model.read(None, floor)
         ]
         for stream in STREAMS:
-            assert self.j.epoch(stream) == self.model.epochs.get(stream, 1)
-            assert self.j.floor(stream) == self.model.floor(stream)
+            assert self.j.store.epoch(stream) == self.model.epochs.get(stream, 1)
+            assert self.j.store.floor(stream) == self.model.floor(stream)
         for name in ("c", "d"):
             assert self.j.cursor(name) == self.model.cursors.get(name, 0)
 
@@ -729,7 +729,7 @@ class JournalMachine(RuleBasedStateMachine):
                 if expected.reason is not None and expected.phase in ("intent", "failed"):
                     assert record.reason == expected.reason
                     assert expected.phase == "failed" or record.error
-            events = self.j.history(key)
+            events = self.j.store.history(key)
             assert list(map(plain_event, events)) == list(map(plain_event, self.model.events.get(key, [])))
             changes = [event for event in events if event.phase != "late"]
             if record is not None and changes[-1].phase != "released":
@@ -750,10 +750,10 @@ class JournalMachine(RuleBasedStateMachine):
     def numbering_has_no_gap(self) -> None:
         taken = [o.position for o in self.model.operations] + self.model.other_positions
         for key in KEYS:
-            taken.extend(e.position for e in self.j.history(key))
+            taken.extend(e.position for e in self.j.store.history(key))
         assert sorted(taken) == list(range(1, self.j.head() + 1))
         for stream in self.j.streams():
-            sequences = [c.sequence for c in self.j.read(stream, after=self.j.floor(stream))]
+            sequences = [c.sequence for c in self.j.read(stream, after=self.j.store.floor(stream))]
             last = len(self.model.present(stream))
             assert sequences == list(range(last - len(sequences) + 1, last + 1))
 

@@ -86,16 +86,18 @@ class JournalPair:
             if record.last_at < before and record.key not in kept | self.pruned
         }
         steps = {
-            entry.fields["key"] for entry in self.other.log() if entry.kind == "durability/step" and entry.at < before
+            entry.fields["key"]
+            for entry in self.other.store.log()
+            if entry.kind == "durability/step" and entry.at < before
         }
-        count = self.one.prune_effects(settled_before=before, keep=lambda record: record.key in kept)
+        count = self.one.store.prune_effects(settled_before=before, keep=lambda record: record.key in kept)
         assert count == len(due) + len(steps - self.pruned_steps)
         self.pruned_steps |= steps
         self.pruned |= due
         self.truncated |= {
             key
             for key in KEYS
-            if (events := self.other.history(key)) and events[-1].phase == "cleared" and events[-1].at < before
+            if (events := self.other.store.history(key)) and events[-1].phase == "cleared" and events[-1].at < before
         }
 
     def check(self) -> None:
@@ -108,23 +110,23 @@ class JournalPair:
         )
         assert comparable(one.unfinished()) == comparable(other.unfinished())
         for key in KEYS:
-            events = comparable(other.history(key))
+            events = comparable(other.store.history(key))
             if key in self.pruned:
-                assert outcome_of(partial(one.history, key)) == GONE
-                assert outcome_of(partial(one.record, key)) == GONE
+                assert outcome_of(partial(one.store.history, key)) == GONE
+                assert outcome_of(partial(one.get_effect, key)) == GONE
             else:
-                mine = comparable(one.history(key))
+                mine = comparable(one.store.history(key))
                 assert mine == (events[len(events) - len(mine) :] if key in self.truncated else events)
                 assert comparable([one.get_effect(key)]) == comparable([other.get_effect(key)])
-        assert one.stats().pruned == len(self.pruned) + len(self.pruned_steps)
-        assert list(one.verify()) == list(other.verify()) == []
+        assert one.store.stats().pruned == len(self.pruned) + len(self.pruned_steps)
+        assert list(one.store.verify()) == list(other.store.verify()) == []
         self.check_log()
 
     def check_log(self) -> None:
         """Check that every position is covered once, and that the remaining records kept their kinds."""
-        kinds = {entry.position: entry.kind for entry in self.other.log()}
+        kinds = {entry.position: entry.kind for entry in self.other.store.log()}
         covered: list[int] = []
-        for entry in self.one.log():
+        for entry in self.one.store.log():
             covered += range(entry.fields.get("first", entry.position), entry.position + 1)
             assert entry.kind in ("pruned", kinds[entry.position])
         assert covered == list(kinds)

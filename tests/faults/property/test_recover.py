@@ -98,8 +98,8 @@ def recover(
         settled = j.recover(
             0, intents=intents, concurrency=concurrency, ordered_by=lambda event: event.position % 4, **policies
         )
-        phases = [[event.phase for event in j.history(("k", number))] for number in range(len(kinds))]
-        assert list(j.verify()) == []
+        phases = [[event.phase for event in j.store.history(("k", number))] for number in range(len(kinds))]
+        assert list(j.store.verify()) == []
         assert len(providers.done) == len(set(providers.done)), "an effect was done twice"
         return settled, phases, providers.done
 

@@ -139,9 +139,9 @@ class Model:
         through = self.j.head() - back
         if through < 1 or stream not in self.j.streams():
             return
-        before = self.j.floor(stream)
+        before = self.j.store.floor(stream)
         try:
-            floor = self.j.compact(stream, through)
+            floor = self.j.store.compact(stream, through)
         except CorruptRecordError:
             self.check_may_be_lost(stream)
             return
@@ -159,7 +159,7 @@ class Model:
     def reset(self, stream: str) -> None:
         if stream not in self.j.streams():
             return
-        self.j.reset(stream)
+        self.j.store.reset(stream)
         self.numbers[stream] = []
         self.compacted_by.pop(stream, None)
         self.floors[stream] = self.j.head()

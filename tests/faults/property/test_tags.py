@@ -21,7 +21,6 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition,
 import journal
 from journal import Journal, Tag, Transaction
 from journal._log.tags import building
-from journal.admin import Admin
 from journal.errors import CompactedCursorError, InvalidCompactionError
 from tests.support.stubs import RecordingLogger
 
@@ -185,7 +184,7 @@ class TagMachine(RuleBasedStateMachine):
         if method == "append_across":
             j.append_across(triples)
         else:
-            j.import_events(
+            j.store.import_events(
                 {"stream": stream, "op_id": op_id, "data": event, "at": IMPORTED_AT} for stream, op_id, event in triples
             )
         for stream, op_id, event in triples:
@@ -212,7 +211,7 @@ class TagMachine(RuleBasedStateMachine):
         """Remove events of a stream that has some. One rule does it all, so that most events stay for a while."""
         j, chosen = self.handle(side), self.stored[number % len(self.stored)]
         if method == "reset":
-            j.reset(chosen.stream)
+            j.store.reset(chosen.stream)
             self.stored = [each for each in self.stored if each.stream != chosen.stream]
         elif method == "erase":
             self.erase(j, chosen.stream)
@@ -220,7 +219,7 @@ class TagMachine(RuleBasedStateMachine):
             self.compact(j, chosen, overrides=number % 2 == 1)
 
     def erase(self, j: Journal, stream: str) -> None:
-        Admin(j).erase_stream(stream, actor="operator", reason="a request")
+        j.admin.erase_stream(stream, actor="operator", reason="a request")
         for each in self.stored:
             if each.stream == stream:
                 each.is_erased = True
@@ -228,12 +227,12 @@ class TagMachine(RuleBasedStateMachine):
     def compact(self, j: Journal, last: Stored, *, overrides: bool) -> None:
         if last.stream == UNCOVERED and self.is_tag_declared:
             with pytest.raises(InvalidCompactionError):
-                j.compact(last.stream, last.position)
+                j.store.compact(last.stream, last.position)
             if not overrides:
                 return
-            j.compact(last.stream, last.position, past_tags=["name"])
+            j.store.compact(last.stream, last.position, past_tags=["name"])
         else:
-            j.compact(last.stream, last.position)
+            j.store.compact(last.stream, last.position)
         for each in self.stored:
             if each.stream == last.stream and each.position <= last.position:
                 each.is_compacted = True
@@ -241,7 +240,7 @@ class TagMachine(RuleBasedStateMachine):
     @precondition(lambda self: self.is_local)
     @rule(side=sides)
     def reindex(self, side: int) -> None:
-        self.handle(side).reindex()
+        self.handle(side).store.reindex()
 
     # Readers
 
@@ -265,7 +264,7 @@ class TagMachine(RuleBasedStateMachine):
         with self.open(release, readonly=True) as j:
             for name in NAMES:
                 self.compare_read(j, release, name)
-            problems = [finding.problem for finding in j.verify(deep=True)]
+            problems = [finding.problem for finding in j.store.verify(deep=True)]
         if self.has_uncovered_compaction():
             problems = [problem for problem in problems if "past_compacted=" not in problem]
         assert problems == []

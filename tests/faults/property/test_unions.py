@@ -114,7 +114,7 @@ def test_union_is_refused_or_each_event_reads_back_as_its_class(declared: list[D
         with journal.open(":memory:", events=program.ALL) as j:
             j.append_all("s", [(str(number), event) for number, event in enumerate(program.EVENTS)])
             assert [each.data for each in j.read()] == program.EVENTS
-            assert list(j.verify(deep=True)) == []
+            assert list(j.store.verify(deep=True)) == []
 
 
 @WITH_FIXTURES
@@ -135,4 +135,4 @@ def test_added_type_does_not_take_named_events(
                 except InvalidOperationError:
                     has_its_name = added.name == each.name or (each.label and added.label == each.label)
                     assert has_its_name or (len(old) == 1 and ": str = 'a'" in added.source)
-                    assert list(j.verify(deep=True))
+                    assert list(j.store.verify(deep=True))

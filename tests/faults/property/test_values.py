@@ -74,7 +74,7 @@ def test_every_method_returns_the_value_unchanged(value: Any) -> None:
         with open_quietly(path) as j:
             record = j.get_effect("e")
             assert record is not None
-            answers += [record.proof, j.history("e")[-1].proof, j.run_effect("r", _never), j.step("p", _never)]
+            answers += [record.proof, j.store.history("e")[-1].proof, j.run_effect("r", _never), j.step("p", _never)]
             answers += [c.data for c in j.read()]
 
     assert [repr(answer) for answer in answers] == [repr(value)] * len(answers)

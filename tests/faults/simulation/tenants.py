@@ -121,4 +121,4 @@ class Tenants:
             self._sim.coverage[ACTIONS] += result is not False
 
         rejections = (ValueError, EffectConflictError, EffectInFlightError)
-        self._sim.start(name, lambda j: action(Admin(j), **SIGNED), count, rejections, is_sync=True)
+        self._sim.start(name, lambda j: action(j.admin, **SIGNED), count, rejections, is_sync=True)

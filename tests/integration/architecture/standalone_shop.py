@@ -30,13 +30,13 @@ def sell_and_forget() -> None:
             assert charged == ["order-1"]
 
             order = j.append("order-2", 800, op_id="2")
-            j.backup("backup")
+            j.store.backup("backup")
             with j.consumer("payments", intents=payments):
                 j.wait_for_cursor("payments", order.position)
             assert charged == ["order-1", "order-2"]
 
         with journal.open("shop.journal", logger=log, clock=next_week) as j:
-            assert j.forget_events("order-1", older_than=timedelta(days=1)).events == 1
+            assert j.store.forget_events("order-1", older_than=timedelta(days=1)).events == 1
 
 
 def restore() -> None:
@@ -52,6 +52,6 @@ def restore() -> None:
 if __name__ == "__main__":
     for package in (journal, recovery):
         assert Path(package.__path__[0]).samefile(package.__name__)
-    assert find_spec("journal.admin") is None
+    assert find_spec("journal.contrib") is None
     sell_and_forget()
     restore()

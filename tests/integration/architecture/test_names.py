@@ -12,6 +12,7 @@ import journal.contrib.prometheus
 import journal.contrib.smtp
 import journal.contrib.sql
 import journal.contrib.vault
+import journal.store
 import journal.testing
 import journal.ui
 import recovery
@@ -34,40 +35,28 @@ METHODS = {
     "append",
     "append_across",
     "append_all",
-    "backup",
     "clear_effect",
-    "prune_effects",
-    "forget_events",
     "close",
-    "confirm_restored",
     "cursor",
-    "cursors",
-    "delete_cursor",
     "effect",
     "effects",
     "execute",
     "find",
     "head",
-    "history",
-    "import_events",
     "load",
     "read",
     "get_effect",
     "recover",
-    "reindex",
-    "resolve",
     "run_effect",
     "save_cursor",
-    "stats",
     "step",
     "streams",
     "unfinished",
-    "vacuum",
-    "verify",
 }
 MODULES = (
     journal,
     journal.admin,
+    journal.store,
     journal.testing,
     journal.contrib.http,
     journal.contrib.smtp,
@@ -106,7 +95,7 @@ def test_reference_has_each_method_of_journal_once() -> None:
     listed = re.findall(r"^::: journal\.Journal\.(\w+)$", "".join(PAGES.values()), re.MULTILINE)
     methods = [name for name, _ in inspect.getmembers(journal.Journal, inspect.isfunction) if not name.startswith("_")]
 
-    assert sorted(listed) == methods
+    assert sorted(listed) == sorted([*methods, "admin", "store"])
 
 
 def test_journal_reexports_the_recovery_types() -> None:
@@ -131,7 +120,4 @@ def test_no_two_classes_share_a_name() -> None:
     source = "".join(path.read_text(encoding="utf-8") for path in paths)
     counts = Counter(re.findall(r"^class _?(\w+)", source, re.MULTILINE))
 
-    assert {name for name, count in counts.items() if count > 1} == {
-        # This stands for the public class, and users see its name in an error, a signature or a repr.
-        "Journal",
-    }
+    assert {name for name, count in counts.items() if count > 1} == set()

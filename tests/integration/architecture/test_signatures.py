@@ -9,7 +9,7 @@ import pytest
 import journal
 from journal import AsyncJournal, Journal
 
-ITERATORS = {"effects", "follow", "log", "read", "verify"}
+ITERATORS = {"effects", "follow", "read"}
 BLOCKS = {"consumer", "projection"}
 METHODS = sorted(name for name, _ in inspect.getmembers(Journal, inspect.isfunction) if not name.startswith("_"))
 PROPERTIES = sorted(name for name, _ in inspect.getmembers(Journal, lambda member: isinstance(member, property)))
@@ -41,4 +41,4 @@ def test_async_journal_adds_only_sync_and_aclose() -> None:
 
     # `contextlib.aclosing` requires `aclose`.
     assert public == {*METHODS, *PROPERTIES, "sync", "aclose"}
-    assert {"path", "journal_id"} <= set(PROPERTIES)
+    assert {"path", "journal_id", "admin", "store"} <= set(PROPERTIES)

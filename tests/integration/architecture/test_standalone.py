@@ -26,7 +26,6 @@ def test_journal_works_in_a_copy_without_the_upper_packages(tmp_path: Path) -> N
         shutil.copytree(ROOT / package, tmp_path / package, ignore=shutil.ignore_patterns("__pycache__"))
     for package in UPPER_PACKAGES:
         shutil.rmtree(tmp_path / "journal" / package)
-    (tmp_path / "journal" / "admin.py").unlink()
 
     run_python(tmp_path, str(Path(__file__).with_name("standalone_shop.py")))
 

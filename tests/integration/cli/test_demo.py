@@ -39,7 +39,7 @@ def test_killed_service_duplicates_and_loses_nothing(
     (report,) = run_json("demo", "--input", input_path, "--seed", 3, "--kills", 6, "--journal", location)
 
     with journal.open(location, readonly=True) as j:
-        assert j.stats().effects == 18
+        assert j.store.stats().effects == 18
         assert j.cursor("notifications") >= max(webhook.position for webhook in j.read("webhooks"))
     assert report["passed"], report
     assert (report["deliveries"], report["unique"], report["seed"]) == (20, 18, 3)

@@ -15,7 +15,6 @@ from starlette.testclient import TestClient
 from typer.testing import Result
 
 from journal import Execute, NotPerformed, Transaction
-from journal.admin import Admin
 from journal.contrib.prometheus import JournalCollector
 from journal.ui import create_app
 from tests.support.cli import audit_findings, printed_command, run
@@ -254,7 +253,7 @@ def test_unwanted_effect_neither_counts_for_nor_ends_a_run(service: Service, dec
     service.place(*TEN_ORDERS[:5], "cancelled", *TEN_ORDERS[5:declined])
     service.recover()
 
-    assert Admin(service.shop.j).status().failed_in_a_row == names
+    assert service.shop.j.admin.status().failed_in_a_row == names
 
 
 def test_printed_commands_end_the_conflict_at_a_shared_key(service: Service) -> None:
@@ -386,8 +385,8 @@ def test_running_consumer_keeps_the_advice_about_a_refusal(service: Service, con
     j = service.shop.j
 
     with j.consumer("checkout", intents=service.intents, start="beginning", concurrency=concurrency):
-        wait_until(lambda: any(cursor.error for cursor in Admin(j).consumers()))
-        (cursor,) = Admin(j).consumers()
+        wait_until(lambda: any(cursor.error for cursor in j.admin.consumers()))
+        (cursor,) = j.admin.consumers()
 
     assert "pass on_refused= to its Execute" in str(cursor.advice)
 

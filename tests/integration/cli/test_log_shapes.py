@@ -24,7 +24,6 @@ from structlog.stdlib import ExtraAdder, ProcessorFormatter
 from uvicorn.logging import DefaultFormatter
 
 import journal
-from journal.admin import Admin
 from tests.support.cli import audit_findings, fill, not_found, run
 from tests.support.threads import wait_until
 
@@ -192,14 +191,14 @@ def test_bound_fields_affect_neither_the_audit_nor_a_restore(tmp_path: Path, sha
     file = io.StringIO()
     sent: list[str] = []
     with journal.open(tmp_path / "journal", logger=with_bound_fields(file, shape)) as j:
-        j.backup(tmp_path / "backup")
+        j.store.backup(tmp_path / "backup")
         fill(j)
         for _ in range(2):
             j.effect("receipt", run=lambda: sent.append("receipt"))
             with pytest.raises(journal.EffectUnresolvedError):
                 j.effect("refund", run=lambda: 1 / 0, reconcile=lambda: 1 / 0)
         j.effect("letter", run=lambda: "sent")
-        Admin(j).erase_effect("letter", actor="ann", reason="asked")
+        j.admin.erase_effect("letter", actor="ann", reason="asked")
     log = tmp_path / "log"
     log.write_text(file.getvalue(), encoding="utf-8")
 
@@ -217,7 +216,7 @@ KEY = ("mail", "ann@example.org")
 def lose_mail(directory: Path, shape: str) -> list[str]:
     file = io.StringIO()
     with journal.open(directory / "journal", logger=LOGGERS[shape](file)) as j:
-        j.backup(directory / "backup")
+        j.store.backup(directory / "backup")
         j.recover(intents=lambda _: [])  # Its line has no position.
         j.effect(KEY, run=lambda: "sent")
     return lines_of(file)
@@ -248,7 +247,7 @@ CONTROL_KEYS: list[Any] = [
 def test_key_with_control_characters_survives_each_format(tmp_path: Path, shape: str) -> None:
     file = io.StringIO()
     with journal.open(tmp_path / "journal", logger=LOGGERS[shape](file)) as j:
-        j.backup(tmp_path / "backup")
+        j.store.backup(tmp_path / "backup")
         for key in CONTROL_KEYS:
             j.effect(key, run=lambda: "sent")
     lines = file.getvalue().splitlines()  # Some transports also end a line at other characters than a newline.
@@ -289,4 +288,4 @@ def test_export_that_changes_keys_or_joins_lines_confirms_nothing(tmp_path: Path
             (tmp_path / "export").write_bytes(text.encode())
             with pytest.raises(ValueError, match=message):
                 j.confirm_restored(logs=[tmp_path / "export"])
-        assert Admin(j).status().restore_unconfirmed
+        assert j.admin.status().restore_unconfirmed

@@ -14,7 +14,7 @@ import pytest
 import structlog
 
 import journal
-from journal.cli import audit, change_options
+from journal.cli import audit, common
 from tests.support import programs
 from tests.support.cli import json_logger, run
 from tests.support.receipts import Receipts
@@ -141,7 +141,7 @@ def test_rotated_logs_pass_each_day_unless_a_line_is_changed_or_logging_has_stop
 
 def test_imported_event_belongs_to_the_period_of_its_import(location: Location, logs: Path, logger: Any) -> None:
     with journal.open(location, logger=logger) as j:
-        j.import_events([{"stream": "orders", "op_id": "old", "data": 1, "at": "2001-02-03T00:00:00Z"}])
+        j.store.import_events([{"stream": "orders", "op_id": "old", "data": 1, "at": "2001-02-03T00:00:00Z"}])
 
     assert "1 of 1 record" in nightly_audit(location, logs)
 
@@ -154,8 +154,8 @@ def test_recent_pruning_of_old_records_does_not_extend_the_period(
         j.append("orders", 1, op_id="unlogged")
     calendar.days_ago -= 3
     with journal.open(location, logger=logger) as j:
-        j.prune_effects(settled_before=calendar.time_ns())
-        assert next(j.log()).kind == "pruned"
+        j.store.prune_effects(settled_before=calendar.time_ns())
+        assert next(j.store.log()).kind == "pruned"
 
     nightly_audit(location, logs)
 
@@ -192,7 +192,7 @@ def test_cut_line_fails_only_while_its_record_is_in_the_period(tmp_path: Path, l
 def test_records_that_a_restore_has_lost_are_ignored(location: Location, logs: Path, logger: Any) -> None:
     with journal.open(logs.parent / "lost", logger=logger) as j:
         j.append("orders", 1, op_id="saved")
-        j.backup(logs.parent / "backup")
+        j.store.backup(logs.parent / "backup")
         j.append("orders", 2, op_id="lost")
     journal.restore(logs.parent / "backup", location)
     with journal.open(location, logger=logger) as j:
@@ -229,10 +229,10 @@ def test_period_in_the_future_is_an_error(tmp_path: Path) -> None:
 def test_long_running_command_follows_a_rotation(tmp_path: Path, logs: Path) -> None:
     path = tmp_path / "journal"
     journal.open(path).close()
-    with change_options.open_admin(path, None) as admin:  # as `journal ui` does
-        admin.journal.append("orders", 1, op_id="before")
+    with common.open_journal(path, readonly=False) as j:  # as `journal ui` does
+        j.append("orders", 1, op_id="before")
         rotate(logs)
-        admin.journal.append("orders", 2, op_id="after")
+        j.append("orders", 2, op_id="after")
 
     assert "2 of 2 records" in nightly_audit(path, logs)
 

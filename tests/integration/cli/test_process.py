@@ -244,7 +244,7 @@ def test_commands_work_while_the_journal_is_open(tmp_path: Path) -> None:
             assert all(json.loads(line) for line in result.stdout.splitlines())
 
         assert j.append("orders", {"order": 3}, op_id="order-3").sequence == 3
-        assert j.floor("orders") == 1
+        assert j.store.floor("orders") == 1
 
 
 def test_follow_prints_new_records_until_interrupted(tmp_path: Path) -> None:

@@ -101,7 +101,7 @@ def test_printed_commands_finish_a_saga_whose_compensation_was_done_by_hand(agen
 
 def test_late_success_is_reported_until_the_printed_command_acknowledges_it(agency: Agency, tmp_path: Path) -> None:
     agency.charge_options = {"reconcile": None, "idempotent": False}
-    agency.j.backup(tmp_path / "backup")
+    agency.j.store.backup(tmp_path / "backup")
     agency.recover()
     agency.j.close()
     restored = tmp_path / "restored"

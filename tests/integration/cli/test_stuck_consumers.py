@@ -12,7 +12,6 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 import journal
-from journal.admin import Admin
 from journal.contrib.prometheus import JournalCollector
 from journal.testing import ManualClock
 from tests.support.cli import printed_command, run, run_json
@@ -234,7 +233,7 @@ def test_effect_that_may_have_happened_is_parked_with_force(
         pool.submit(j.consume, "mail", intents=intents, start="beginning", retry=retry)
         wait_until(lambda: j.cursors() and status_of(j).is_stuck)
         if reason == "uncertain":
-            Admin(j).retry_consumer("mail", actor="ann", reason="try again")
+            j.admin.retry_consumer("mail", actor="ann", reason="try again")
         wait_until_stuck(j, reason)
         output = terminal.status(receipts, 1)
         assert "park this event now and resolve the effect later" in output
@@ -333,7 +332,7 @@ def test_one_of_a_thousand_blocked_streams_is_resolved_and_one_is_resent(tmp_pat
         tenants.append("bob-1", "ann-1", "bob-2", "ann-2")
         with tenants.running(retry=EAGER):
             tenants.wait_for(blocked=1_000, deferred=1_002)
-            Admin(j).retry_consumer("hooks", position=tenants.at["ann-1"], actor="eve", reason="look it up")
+            j.admin.retry_consumer("hooks", position=tenants.at["ann-1"], actor="eve", reason="look it up")
             wait_until(lambda: tenants.status().is_stuck, is_expensive=True)
             overview = " ".join(status(exit_code=1).split())
             assert "1,000 streams, 1,002 events" in overview

@@ -66,7 +66,7 @@ def records(j: Journal) -> RoundTrip:
     def round_trip(value: Any, name: str) -> list[Any]:
         j.append(name, value, op_id="event")
         j.schedule(name, value, op_id="timer", after=timedelta(0))
-        j.fire_timers()
+        j.admin.fire_timers()
         event, timer = j.read(name)
         j.step(("step", name), lambda: value)
         j.effect(("effect", name), run=lambda: value, request=value)

@@ -13,7 +13,6 @@ import pytest
 
 import journal
 from journal import Accepted, Intent, Journal, NotPerformed, Retry, Uncertain
-from journal.admin import Admin
 from journal.contrib import http
 from journal.testing import ManualClock
 from tests.support.async_adapter import AsyncFacade
@@ -196,7 +195,7 @@ def test_paid_order_waits_for_an_operator_if_its_retry_is_rejected(
 
         clock.advance(DAY)
         assert recover().stopped
-        assert Admin(j).status().needs_operator
+        assert j.admin.status().needs_operator
 
         resolve(j, Accepted("paid"))
         assert recover().stopped is None

@@ -242,7 +242,7 @@ def path(tmp_path: Path) -> Path:
 def restored_path(path: Path, tmp_path: Path) -> Path:
     """Provide a restored copy of the empty journal at `path`, whose effects have the same idempotency keys."""
     with journal.open(path) as j:
-        j.backup(tmp_path / "backup")
+        j.store.backup(tmp_path / "backup")
     journal.restore(tmp_path / "backup", tmp_path / "restored")
     with journal.open(tmp_path / "restored") as j:
         j.confirm_restored(without_logs=True)

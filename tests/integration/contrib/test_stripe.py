@@ -11,7 +11,6 @@ import stripe
 import journal
 from docs.examples.shop.providers import Providers
 from journal import Accepted, Intent, NotPerformed, current_attempt
-from journal.admin import Admin
 from journal.testing import ManualClock
 
 CUSTOMER = "cus_good"
@@ -72,7 +71,7 @@ def accept_found_charge(j: journal.Journal) -> None:
     (record,) = j.effects(phase="uncertain")
     charge_id = find_charge("7")
     assert (record.reason, record.proof) == ("refused", charge_id)
-    Admin(j).resolve(record.key, Accepted(charge_id), actor="ann", reason="it is paid")
+    j.admin.resolve(record.key, Accepted(charge_id), actor="ann", reason="it is paid")
 
 
 def test_recover_stops_at_a_lost_charge_whose_customer_has_left(

@@ -127,7 +127,7 @@ def test_marker_is_stored_and_logged_nowhere(
                 not_performed=ConnectionError,
                 permanent=KeyError,
             )
-    j.backup(tmp_path / "backup")
+    j.store.backup(tmp_path / "backup")
 
     assert service.sent == [MARKER]
     files: dict[Path | str, bytes] = {
@@ -151,7 +151,7 @@ def test_marker_is_stored_and_logged_nowhere(
 def test_restored_backup_cannot_reveal_a_shredded_subject(service: Service, tmp_path: Path) -> None:
     service.sign_up("ann")
     service.sign_up("bob")
-    service.j.backup(tmp_path / "backup")
+    service.j.store.backup(tmp_path / "backup")
     service.vault.shred("ann")
     journal.restore(tmp_path / "backup", tmp_path / "restored")
 

@@ -24,6 +24,8 @@ def opened(url: str, is_async: bool, **options: Any) -> Iterator[Call]:
         return await result if inspect.isawaitable(result) else [item async for item in result]
 
     def call(method: str, *arguments: Any, **keywords: Any) -> Any:
+        if method.startswith("store."):
+            return getattr(j.store, method.removeprefix("store."))(*arguments, **keywords)
         result = getattr(j, method)(*arguments, **keywords)
         if is_async:
             return runner.run(complete(result))

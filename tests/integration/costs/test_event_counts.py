@@ -22,7 +22,6 @@ import pytest
 import journal
 from journal import Committed, Intent, Reducer
 from journal._runtime.handle import import_postgres
-from journal.admin import Admin
 from journal.contrib import sql
 from tests.integration.costs.calls import opened, receipt
 from tests.support.threads import BackgroundCall, wait_until
@@ -162,11 +161,11 @@ def test_request_on_an_uncached_stream_takes_two_round_trips(
     reducer = Reducer(initial=int, apply=COUNTER.apply, type=int, snapshot_every=4)
     with journal.open(postgres_url, state=reducer) as other, opened(postgres_url, is_async, state=reducer) as call:
         other.append("reset", 1, op_id="old")
-        other.reset("reset")
+        other.store.reset("reset")
         for stream, length in lengths.items():
             for number in range(length):
                 other.append(stream, 1, op_id=str(number))
-        other.compact("compacted", through=other.head())
+        other.store.compact("compacted", through=other.head())
 
         for stream, length in lengths.items():
             counts.clear()
@@ -197,7 +196,7 @@ def test_append_on_an_outdated_state_uses_the_current_one(postgres_url: str) -> 
             j.append(stream, 1, op_id="1")
         other.append("refilled", 9, op_id="2")
         other.append("sold", -1, op_id="2")
-        other.reset("reset")
+        other.store.reset("reset")
         other.append("reset", 7, op_id="1")
 
         j.append("refilled", -5, op_id="3")
@@ -237,7 +236,7 @@ def test_saved_round_trips_do_not_hide_the_writes_of_another_handle(postgres_url
         j.save_cursor("receipts", 1)
         assert other.cursor("receipts") == 1
 
-        other.compact("account", through=2, past_cursors=["receipts"])
+        other.store.compact("account", through=2, past_cursors=["receipts"])
         with pytest.raises(journal.errors.CompactedCursorError):
             j.save_cursor("receipts", 1)
 
@@ -268,7 +267,9 @@ def test_round_trips_of_a_backlog(postgres_url: str, counts: Counter[str], is_as
 
     with opened(postgres_url, is_async) as call:
         if commit_size == 1:  # Each imported event counts as a commit.
-            call("import_events", [{"stream": "s", "op_id": str(n), "at": 10**18, "data": 1} for n in range(5000)])
+            call(
+                "store.import_events", [{"stream": "s", "op_id": str(n), "at": 10**18, "data": 1} for n in range(5000)]
+            )
         else:
             for first in range(0, 5000, commit_size):
                 call("append_all", "s", [(str(first + number), 1) for number in range(commit_size)])
@@ -321,7 +322,7 @@ def test_slow_reader_fetches_small_pages_when_it_needs_them(postgres_url: str, c
 
 def compact_streams(j: journal.Journal, names: list[str]) -> None:
     for name in names:
-        j.compact(name, through=j.append(name, 1, op_id="1").position)
+        j.store.compact(name, through=j.append(name, 1, op_id="1").position)
 
 
 def test_request_reads_no_more_after_a_long_history(postgres_url: str, counts: Counter[str]) -> None:
@@ -418,6 +419,6 @@ def test_erasure_reads_the_tables_of_an_event_together(postgres_url: str, counts
         events = [j.append("ann", number, op_id=str(number)) for number in range(20)]
         counts.clear()
 
-        Admin(j).erase_stream("ann", actor="bob", reason="her request")
+        j.admin.erase_stream("ann", actor="bob", reason="her request")
 
         assert counts["trips"] <= 10 * len(events)

@@ -16,17 +16,17 @@ def test_recover_takes_two_commits(tmp_path: Path, is_async: bool, concurrency: 
     with opened(str(tmp_path / "journal"), is_async) as call:
         call("recover", "receipts", intents=receipt)
         event = call("append", "orders", {}, op_id="1")
-        before = call("stats").commits
+        before = call("store.stats").commits
 
         call("recover", "receipts", intents=receipt, concurrency=concurrency)
 
-        assert call("stats").commits - before == 2
+        assert call("store.stats").commits - before == 2
         assert call("cursor", "receipts") == event.position
 
 
 def test_consumer_takes_two_commits(tmp_path: Path) -> None:
     with journal.open(tmp_path / "journal") as j:
-        before = j.stats().commits
+        before = j.store.stats().commits
         with j.consumer("receipts", intents=receipt):
             for number in range(20):
                 event = j.append("orders", {}, op_id=str(number))
@@ -34,7 +34,7 @@ def test_consumer_takes_two_commits(tmp_path: Path) -> None:
 
         appends = 20
         ownership = 3  # The consumer creates, claims and releases its cursor.
-        assert j.stats().commits - before <= appends + ownership + 2 * 20
+        assert j.store.stats().commits - before <= appends + ownership + 2 * 20
 
 
 def confirm(tx: journal.Transaction, order: str, is_sold_out: bool) -> None:
@@ -49,8 +49,8 @@ def test_command_or_its_refusal_takes_one_commit(tmp_path: Path, is_async: bool,
     command = journal.Execute(confirm, "order-1", is_sold_out, name="confirm", on_refused=lambda _: [])
     with opened(str(tmp_path / "journal"), is_async) as call:
         call("append", "order-1", "placed", op_id="1")
-        before = call("stats").commits
+        before = call("store.stats").commits
 
         call("recover", 0, intents=lambda _: [command])
 
-        assert call("stats").commits - before == 1
+        assert call("store.stats").commits - before == 1

@@ -73,7 +73,7 @@ def test_long_round_stays_flat_and_logs_each_outcome_once(
                     usage.append(measure())
             started[batches].set()
             j.wait_for_cursor("sender", j.head())
-        assert j.stats().effects == batches * BATCH_EVENTS
+        assert j.store.stats().effects == batches * BATCH_EVENTS
 
     early, late = usage
     print(early, late, f"{len(logged)} lines")

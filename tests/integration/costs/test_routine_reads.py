@@ -9,7 +9,6 @@ import pytest
 import journal
 from journal import Committed, Intent
 from journal._effects import ledger
-from journal.admin import Admin
 from tests.integration.costs.calls import opened, receipt
 from tests.support.payouts import Payouts
 from tests.support.stubs import RecordingLogger, raising
@@ -29,7 +28,7 @@ def test_idle_recover_and_status_do_not_grow_with_the_actions(
 
     with journal.open(postgres_url) as j, opened(postgres_url, is_async) as call:
         payouts = Payouts(j)
-        admin = Admin(j)
+        admin = j.admin
         payouts.recover()
         routines: list[Callable[[], object]] = [admin.status, lambda: call("recover", "payouts", intents=receipt)]
         costs = []
@@ -51,7 +50,7 @@ def test_held_queue_reads_the_refused_retries_before_it_once(postgres_url: str, 
         payouts.closed.update("abc")
         trips = set()
         for event in refused:
-            Admin(j).resolve(event.effect_key("pay"), journal.NotPerformed("no"), resend=True, actor="eve", reason="x")
+            j.admin.resolve(event.effect_key("pay"), journal.NotPerformed("no"), resend=True, actor="eve", reason="x")
             payouts.recover()
             counts.clear()
             payouts.recover()
@@ -77,4 +76,4 @@ def test_new_events_and_dismissals_do_not_list_all_refusals(tmp_path: Path, monk
         j.append_all("orders", [(str(number), {}) for number in range(100)])
         assert [j.recover("cards", intents=receipt).ran for _ in range(3)] == [100, 0, 0]
         for event in (first, last):
-            assert Admin(j).dismiss_event("cards", event.position, actor="eve", reason="declined")
+            assert j.admin.dismiss_event("cards", event.position, actor="eve", reason="declined")

@@ -11,7 +11,6 @@ from prometheus_client import CollectorRegistry
 
 import journal
 from journal._backends.lmdb.store import LmdbStore
-from journal.admin import Admin
 from journal.contrib.prometheus import JournalCollector
 from tests.integration.ui.support import mounted
 from tests.support.cli import run
@@ -51,10 +50,10 @@ def measure(monkeypatch: pytest.MonkeyPatch) -> Measure:
     def measure(location: Path) -> dict[str, int]:
         found = {"command": work_of(lambda: run("status", location).exit_code in (0, 1))}
         with journal.open(location) as j, mounted(j) as client:
-            Admin(j).status()  # A service keeps its handle, and so reads each action only once.
+            j.admin.status()  # A service keeps its handle, and so reads each action only once.
             registry = CollectorRegistry()
             registry.register(JournalCollector(j))
-            found["status"] = work_of(Admin(j).status)
+            found["status"] = work_of(j.admin.status)
             found["overview"] = work_of(lambda: client.get("").is_success)
             found["scrape"] = work_of(lambda: list(registry.collect()))
         return found
@@ -103,7 +102,7 @@ def test_reports_read_neither_the_events_behind_a_stream_nor_their_dismissals(tm
     with journal.open(tmp_path) as j:
         tenants = Tenants(j)
         with tenants.running():
-            Admin(j).dismiss_stream("hooks", "ann", **BY)
+            j.admin.dismiss_stream("hooks", "ann", **BY)
             tenants.catch_up()
         assert len(tenants.status().actions) == 1_000
     dismissed = measure(tmp_path)

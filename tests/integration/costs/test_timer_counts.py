@@ -28,7 +28,7 @@ def test_burst_of_timers_on_uncached_streams_shares_its_round_trips(
     with journal.open(postgres_url, state=TOTAL) as j:
         counts.clear()
 
-        assert j.fire_timers() == len(ACCOUNTS)
+        assert j.admin.fire_timers() == len(ACCOUNTS)
 
         assert counts["trips"] <= 25
         for account in ACCOUNTS:

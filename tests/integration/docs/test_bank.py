@@ -72,7 +72,7 @@ def check_refused_mails_fail(directory: Path) -> None:
 def check_rebuild_is_refused_after_compaction(client: httpx.Client, directory: Path) -> None:
     with journal.open(directory / "bank.journal") as j:
         j.wait_for_cursor("mails", j.head(), timeout=60)
-        j.compact("account-ann", next(j.read(stream="account-ann")).position, past_state=True)
+        j.store.compact("account-ann", next(j.read(stream="account-ann")).position, past_state=True)
 
     refusal = rebuild(directory)
     assert refusal.returncode != 0

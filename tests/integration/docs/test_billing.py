@@ -28,7 +28,6 @@ import journal
 from docs.examples.billing import audit, charges, domain, mails, server
 from docs.examples.billing.providers import WEBHOOK_SECRET, Fault, Providers
 from journal import Journal
-from journal.admin import Admin
 from journal.testing import ManualClock, pass_time
 from tests.conftest import ROOT
 from tests.integration.docs.pages import check_no_mistakes, checked_lines
@@ -361,7 +360,7 @@ def test_restore_never_refunds_a_payment_that_preceded_a_cancellation(
         billing.journal = server.api.state.journal = shop.j
 
         shop.j.confirm_restored(logs=shop.logs)
-        Admin(shop.j).fire_timer(due.stream, due.op_id, actor="operator", reason="restore")
+        shop.j.admin.fire_timer(due.stream, due.op_id, actor="operator", reason="restore")
         if not is_set_aside:
             cancel().raise_for_status()
         settled = shop.j.recover("charges", intents=partial(charges.intents, shop.j), start="beginning")

@@ -14,7 +14,6 @@ import pytest
 import redis
 
 import journal
-from journal.admin import Admin
 from tests.integration.docs.listings import extend, listings
 from tests.integration.docs.pages import ROOT, edit, read_blocks, run_commands
 from tests.integration.docs.processes import WAIT_SECONDS
@@ -205,7 +204,7 @@ def test_entry_of_another_writer_loses_messages_only_without_the_check(broker: B
     with shop(":memory:") as j:
         placed = place(j, 1)
         if checks:
-            wait_until(lambda: "ahead of its checkpoint" in repr(Admin(j).status()), is_expensive=True)
+            wait_until(lambda: "ahead of its checkpoint" in repr(j.admin.status()), is_expensive=True)
         else:
             catch_up(j)
         broker.client.delete("orders")

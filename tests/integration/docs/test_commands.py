@@ -145,21 +145,21 @@ class Incident(Invoices):
 
     def _prepare_store(self, name: str, wanted: set[str]) -> None:
         if name == "store confirm-restored":
-            self.j.backup("backup")
+            self.j.store.backup("backup")
             self.j.effect("lost", run=lambda: "sent")
             self.values["path"] = self.new_location()
             journal.restore("backup", self.values["path"])
         elif name == "store release":
             self._lose_event_and_pause()
         elif name == "store restore" and "--mark" not in wanted:
-            self.j.backup("backup")
+            self.j.store.backup("backup")
             self.values |= {"source": "backup", "path": self.new_location()}
         else:
             self.recover()
 
     def _lose_event_and_pause(self) -> None:
         self.recover()
-        self.j.backup("backup")
+        self.j.store.backup("backup")
         self.j.append("orders", 2, op_id="order-2")
         self.admin.pause("collect", actor="ann", reason="outage")
         self.values |= {"path": self.new_location(), "--consumer": "collect"}

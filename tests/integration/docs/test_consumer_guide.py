@@ -75,7 +75,7 @@ def test_feed_resumes_after_last_event_id_and_ends_on_sigterm(capfd: pytest.Capt
 
 def test_feed_asks_for_a_reload_if_a_restore_lost_the_last_event() -> None:
     with journal.open("disk1/bank.journal") as j:
-        j.backup("backup")
+        j.store.backup("backup")
     lost = pay(2)
     shutil.rmtree("disk1/bank.journal")
     journal.restore("backup", "disk1/bank.journal")

@@ -8,7 +8,6 @@ import sys
 import pytest
 
 import journal
-from journal.admin import Admin
 from tests.integration.docs.pages import ROOT, read_blocks, write_files
 
 PAGE = ROOT / "docs/operate/erase.md"
@@ -26,8 +25,8 @@ def test_later_requests_keep_the_orders_and_do_not_restore_the_address(
         j.append("contact-7", "ana@example.org", op_id="request-1")  # a late retry
         with pytest.raises(journal.StateErasedError):
             j.append("contact-7", "ana@example.org", op_id="request-2")
-        assert Admin(j).erase_stream("contact-7", actor="bob", reason="again") == 0
+        assert j.admin.erase_stream("contact-7", actor="bob", reason="again") == 0
         assert [event.data for event in j.read("order-1")] == [{"customer": "7"}]
-        j.vacuum()
+        j.store.vacuum()
 
     assert b"ana@example.org" not in (tmp_path / "shop.journal/data.mdb").read_bytes()

@@ -25,12 +25,12 @@ def test_cleanup_deletes_only_old_payouts(tmp_path: Path, new_journal_location: 
 
         cleanup = import_module("cleanup").nightly_cleanup(j)
         clock.advance(timedelta(days=1))
-        assert j.fire_timers() == 1
+        assert j.admin.fire_timers() == 1
         with cleanup:
             j.wait_for_cursor("cleanup", j.head(), timeout=TIMEOUT_SECONDS)
 
-        assert j.floor("payout/old") >= old.position
-        assert j.floor("payout/new") == j.floor("seller/ann") == 0
+        assert j.store.floor("payout/old") >= old.position
+        assert j.store.floor("payout/new") == j.store.floor("seller/ann") == 0
 
 
 def test_comparison_reports_each_difference_but_not_a_charge_after_the_export(tmp_path: Path) -> None:

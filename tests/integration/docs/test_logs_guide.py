@@ -49,7 +49,7 @@ def test_rotated_logs_pass_the_audit_and_keep_a_restore_from_repeating_effects(l
         assert j.recover("mail", intents=receipts, start="beginning", on_uncertain="continue").stopped is None
 
     with journal.open("shop.journal", logger=log) as j:
-        j.backup("backup")
+        j.store.backup("backup")
         for order in orders:
             place(j, order)
             rotate()

@@ -54,7 +54,7 @@ def test_rebuild_removes_the_events_that_a_restore_lost() -> None:
     program = """
 with journal.open("lost", events=Placed | Paid) as j, projection(j):
     place(j, 1)
-    j.backup("backup")
+    j.store.backup("backup")
     j.wait_for_cursor("unpaid", place(j, 2).position)
 journal.restore("backup", "restored")
 
@@ -80,7 +80,7 @@ with journal.open(":memory:", events=Placed, clock=clock) as j:
     place(j, 1)
     j.recover("mails", intents=lambda event: [])
     clock.advance(timedelta(days=2))
-    j.forget_events("order-", older_than=timedelta(days=1))
+    j.store.forget_events("order-", older_than=timedelta(days=1))
     try:
         with projection(j):
             print("started at the beginning")

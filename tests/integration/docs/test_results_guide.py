@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 import journal
-from journal.admin import Admin
 from journal.testing import ManualClock
 from tests.integration.docs.pages import ROOT, edit, write_files
 
@@ -47,7 +46,7 @@ def test_machine_is_destroyed_after_its_order_was_forgotten(
     recover(j)
     for _ in range(2):  # The stream goes one period after its event.
         clock.advance(timedelta(days=91))
-        j.forget_events("", older_than=timedelta(days=90), with_streams=True)
+        j.store.forget_events("", older_than=timedelta(days=90), with_streams=True)
     assert j.streams() == []
     j.append("7", "cancelled", op_id="cancellation")
 
@@ -61,7 +60,7 @@ def test_cancellation_of_a_refused_order_does_nothing(j: journal.Journal, is_dis
     Path("down").touch()
     assert recover(j).failed_permanently == 1
     if is_dismissed:
-        Admin(j).dismiss_event("machines", 1, actor="ann", reason="no capacity")
+        j.admin.dismiss_event("machines", 1, actor="ann", reason="no capacity")
     j.append("7", "cancelled", op_id="cancellation")
 
     settled = recover(j)
@@ -90,12 +89,12 @@ def test_cancellation_waits_for_a_parked_order(j: journal.Journal, capfd: pytest
     Path("down").touch()
     j.append("7", "cancelled", op_id="cancellation")
     recover(j)
-    Admin(j).park_event("machines", 1, force=True, actor="ann", reason="down")
+    j.admin.park_event("machines", 1, force=True, actor="ann", reason="down")
     with pytest.raises(journal.EffectUnresolvedError, match="no result"):
         recover(j)
 
     Path("down").unlink()
-    Admin(j).retry_consumer("machines", position=1, actor="ann", reason="up")
+    j.admin.retry_consumer("machines", position=1, actor="ann", reason="up")
 
     assert recover(j).stopped is None
     assert capfd.readouterr().out == PUBLISHED_AND_DESTROYED
@@ -128,7 +127,7 @@ def test_ten_declined_trips_raise_the_alarm(j: journal.Journal) -> None:
 
     j.recover(1, intents=importlib.import_module("trips").trip)
 
-    assert Admin(j).status().failed_in_a_row == ["charge"]
+    assert j.admin.status().failed_in_a_row == ["charge"]
 
 
 def test_cancelled_stay_is_undone_without_an_apology(j: journal.Journal, capfd: pytest.CaptureFixture[str]) -> None:

@@ -167,7 +167,7 @@ def test_changed_number_of_shards_refuses_to_start(
     first, _ = servers
     with import_module("shards").Shards([0]) as shards:
         j = shards.journals[0]
-        j.compact("layout", through=j.head())
+        j.store.compact("layout", through=j.head())
     with import_module("shards").Shards() as shards:
         assert shards.missing() == []
 

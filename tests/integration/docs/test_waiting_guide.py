@@ -12,7 +12,6 @@ from unittest.mock import Mock
 import pytest
 
 import journal
-from journal.admin import Admin
 from journal.testing import ManualClock, pass_time
 from tests.integration.docs.cloud_server import Cloud
 from tests.integration.docs.listings import listings
@@ -67,7 +66,7 @@ class Service(contextlib.ExitStack):
         assert self.state == state
         assert self.j.timers() == []
         assert list(self.j.unfinished()) == []
-        assert not Admin(self.j).status().needs_operator
+        assert not self.j.admin.status().needs_operator
 
 
 @pytest.fixture

@@ -13,7 +13,6 @@ import pytest
 from fastapi.testclient import TestClient
 
 import journal
-from journal.admin import Admin
 from journal.testing import FakeProvider
 from tests.integration.docs.listings import extend, listings, terminate_during_delivery
 from tests.integration.docs.pages import edit
@@ -78,7 +77,7 @@ def test_parked_charge_is_not_reported_as_paid() -> None:
     with journal.open(JOURNAL) as j:
         event = j.append("order-7", "placed", op_id="placed")
         j.recover("payments", intents=payments.payments)
-        Admin(j).park_event("payments", event.position, actor="ann", reason="the bank is down")
+        j.admin.park_event("payments", event.position, actor="ann", reason="the bank is down")
         assert not j.recover("payments", intents=payments.payments).stopped
 
     with TestClient(import_module("server").api) as client:

@@ -19,7 +19,6 @@ from typing import Any
 import pytest
 
 import journal
-from journal.admin import Admin
 from journal.testing import ManualClock
 from tests.integration.docs.pages import ROOT, edit, read_blocks, run_commands, write_files
 from tests.integration.docs.processes import WAIT_SECONDS, python
@@ -192,12 +191,12 @@ def test_webhook_that_was_given_up_is_forgotten_and_a_tenant_can_join_afterwards
     edit("sender.py", "= 24 * 3600", "= 0")
 
     with python("sender.py") as sender, journal.open(JOURNAL) as j:
-        wait_until(lambda: j.floor("hooks/ann") and j.floor("hooks/bob"))
+        wait_until(lambda: j.store.floor("hooks/ann") and j.store.floor("hooks/bob"))
         assert list(j.effects()) == []
 
         endpoints.register("cy")
         publish("cy", "order-3")
-        wait_until(lambda: j.floor("hooks/cy"))
+        wait_until(lambda: j.store.floor("hooks/cy"))
         stop(sender)
 
     assert endpoints.accepted == [("ann", "order-2"), ("cy", "order-3")]
@@ -272,13 +271,13 @@ def test_nothing_is_given_up_after_a_pause_of_four_days_and_a_minute_of_failures
     four_days_ago = ManualClock(time.time_ns() - 4 * 86_400 * 10**9)
     with journal.open(JOURNAL, clock=four_days_ago) as j:
         j.recover("deliver", intents=lambda _: [], start="end")
-        Admin(j).pause("deliver", actor="eve", reason="migration")
+        j.admin.pause("deliver", actor="eve", reason="migration")
         for order in orders:
             append(j, "bob", order)
 
     with python("sender.py") as sender:
         with journal.open(JOURNAL) as j:
-            wait_until(lambda: Admin(j).consumers()[0].is_running)
+            wait_until(lambda: j.admin.consumers()[0].is_running)
         assert "Paused:   by eve" in read_status()
         assert not endpoints.keys["bob"]
         assert cli.run("resume", JOURNAL, "deliver", "--reason", "done").exit_code == 0
@@ -348,19 +347,19 @@ def test_live_tenants_are_served_for_forty_days_and_the_disk_is_flat_once_the_al
             events = [append(j, tenant, f"day-{day}") for tenant in [*failing, *live]]
             for event in events[len(failing) :]:
                 wait_for_delivery(j, event)
-            status = Admin(j).status()
+            status = j.admin.status()
             # After a jump of the clock, the hanging request can look like a hung call, so ask for the week's alarm.
             if failing and status.needs_operator and any(each.is_stuck for each in status.cursors[0].waiting):
                 alarms.append(day)
                 while failing:
-                    Admin(j).dismiss_stream("deliver", f"hooks/{failing.pop()}", force=True, **by)
+                    j.admin.dismiss_stream("deliver", f"hooks/{failing.pop()}", force=True, **by)
             if day == 20:  # The last request of the hanging tenant has ended by now.
-                for effect in Admin(j).attention():
-                    Admin(j).resolve(effect.record.key, journal.NotPerformed("gone"), **by)
+                for effect in j.admin.attention():
+                    j.admin.resolve(effect.record.key, journal.NotPerformed("gone"), **by)
             if day >= 20:
                 wait_until(partial(lambda op_id: j.find("hooks/firm99", op_id) is None, f"day-{day - 9}"))
-            sizes.append(j.stats())
-        assert not Admin(j).status().needs_operator
+            sizes.append(j.store.stats())
+        assert not j.admin.status().needs_operator
         stop(sender)
 
     assert [len(endpoints.keys[tenant]) for tenant in live] == [40] * len(live)

@@ -15,7 +15,7 @@ from aiohttp import web
 import journal
 from docs.examples.billing.providers import Providers
 from journal._operator.reports.headline import headline
-from journal.admin import Admin, Status
+from journal.admin import Status
 from tests.support.workers import Override, SharedClock, Workers
 
 TIMEOUT_SECONDS = 280
@@ -62,7 +62,7 @@ class WatchedOffice(Workers):
 
     def __enter__(self) -> Self:
         self._journal = self.enter_context(journal.open(self._location, clock=self.clock))
-        self.admin = Admin(self._journal)
+        self.admin = self._journal.admin
         return super().__enter__()
 
     def _override(self) -> Override:

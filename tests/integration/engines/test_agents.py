@@ -106,7 +106,7 @@ def test_lost_answer_never_reaches_the_model(
 
 
 def test_imported_turn_is_not_answered_again(j: journal.Journal) -> None:
-    j.import_events([{"stream": "chat-1", "op_id": "message-1", "at": 10**18, "data": "Refund order 7."}])
+    j.store.import_events([{"stream": "chat-1", "op_id": "message-1", "at": 10**18, "data": "Refund order 7."}])
     chat = plain_chat(j, insist)
 
     assert chat("message-2", "Thanks.") == "Thanks."
@@ -118,7 +118,7 @@ def test_imported_turn_is_not_answered_again(j: journal.Journal) -> None:
 def test_message_that_is_retried_after_a_reset_refunds_once(j: journal.Journal) -> None:
     chat = plain_chat(j, insist)
     chat("message-1", "Refund order 7.")
-    j.reset("chat-1")
+    j.store.reset("chat-1")
 
     chat("message-1", "Refund order 7.")
 

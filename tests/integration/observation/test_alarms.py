@@ -10,7 +10,6 @@ from prometheus_client import CollectorRegistry
 
 import journal
 from journal import Committed, Intent, Journal, NotPerformed, Retry
-from journal.admin import Admin
 from journal.contrib.prometheus import JournalCollector
 from journal.testing import ManualClock
 from tests.support.cli import run, run_json
@@ -55,7 +54,7 @@ def sell(j: Journal, outcomes: list[str], shop: str = "shop") -> list[Any]:
 
 
 def needs_operator(j: Journal) -> bool:
-    return Admin(j).status().needs_operator
+    return j.admin.status().needs_operator
 
 
 def metric(j: Journal, name: str, **labels: str) -> float | None:
@@ -81,7 +80,7 @@ def test_word_after_an_id_separates_refused_charges_from_mails(j: Journal, key_o
     j.append_all("orders", [(f"order-{number}", number) for number in range(30)])
     j.recover("orders", intents=intents)
 
-    assert Admin(j).status().failed_in_a_row == [name]
+    assert j.admin.status().failed_in_a_row == [name]
     assert metric(j, "journal_effect_failed_in_a_row", effect=name) == 1
 
 
@@ -95,7 +94,7 @@ def test_word_after_an_id_separates_the_groups_of_uncertain_effects(j: Journal) 
     while j.recover("orders", intents=intents).stopped:
         pass
 
-    charge, mail, second_charge, second_mail = (each.group for each in Admin(j).attention())
+    charge, mail, second_charge, second_mail = (each.group for each in j.admin.attention())
     assert charge == second_charge != mail == second_mail
 
 
@@ -107,7 +106,7 @@ def test_refusals_count_together_if_the_word_after_an_id_is_a_customer(j: Journa
     j.append_all("orders", [(f"order-{number}", ["ann", "bob"][number % 2]) for number in range(10)])
     j.recover("orders", intents=intents)
 
-    assert Admin(j).status().failed_in_a_row == ["charge"]
+    assert j.admin.status().failed_in_a_row == ["charge"]
 
 
 def test_tenth_refusal_in_a_row_needs_an_operator(j: Journal, location: Any) -> None:
@@ -131,15 +130,15 @@ def test_count_of_refusals_restarts(j: Journal, clock: ManualClock, ending: str)
     if ending == "success":
         sell(j, ["paid"])
     elif ending == "answer":
-        Admin(j).resolve(first.effect_key("charge"), NotPerformed("refused"), **BY)
+        j.admin.resolve(first.effect_key("charge"), NotPerformed("refused"), **BY)
     else:
-        Admin(j).dismiss_event("shop", first.position, **BY)
+        j.admin.dismiss_event("shop", first.position, **BY)
     clock.advance(1)
 
     sell(j, ["refused"] * 9)
-    assert Admin(j).status().failed_in_a_row == []
+    assert j.admin.status().failed_in_a_row == []
     sell(j, ["refused"])
-    assert Admin(j).status().failed_in_a_row == ["charge"]
+    assert j.admin.status().failed_in_a_row == ["charge"]
 
 
 def test_only_the_last_records_are_searched_for_refusals(j: Journal) -> None:
@@ -162,14 +161,14 @@ def test_large_records_hide_only_the_refusals_before_them(j: Journal) -> None:
 def test_pruned_successes_do_not_join_refusals_into_a_run(j: Journal, clock: ManualClock) -> None:
     sell(j, ["refused", "paid"] * 10)
     clock.advance(2 * DAY)
-    assert j.prune_effects(settled_before=clock.now)
+    assert j.store.prune_effects(settled_before=clock.now)
     assert not needs_operator(j)
 
 
 def test_parked_event_needs_an_operator_after_a_week(j: Journal, location: Any, clock: ManualClock) -> None:
     sell(j, ["paid"])
     event = j.append("shop", "down", op_id="2")
-    Admin(j).park_event("shop", event.position, force=True, **BY)
+    j.admin.park_event("shop", event.position, force=True, **BY)
     clock.advance(7 * DAY - 1)
     assert not needs_operator(j)
 
@@ -187,13 +186,13 @@ def test_consumer_is_stuck_a_week_after_the_first_attempt(j: Journal, clock: Man
     j.append("shop", "down", op_id="1")
     clock.advance(30 * DAY)  # The age of the event does not count.
     with j.consumer("shop", intents=charges, start="beginning", retry=PATIENT):
-        wait_until(lambda: Admin(j).status().cursors[0].error)
+        wait_until(lambda: j.admin.status().cursors[0].error)
         clock.advance(7 * DAY - 1)
         assert not needs_operator(j)
 
         clock.advance(1)
         assert needs_operator(j)
-        assert "503" in str(Admin(j).status().cursors[0].error)
+        assert "503" in str(j.admin.status().cursors[0].error)
 
 
 @pytest.mark.parametrize("older", ["event", "cursor"])
@@ -211,11 +210,11 @@ def test_single_worker_is_stuck_once_intents_has_raised_for_a_week(j: Journal, c
         return charges(event)
 
     with j.consumer("shop", intents=intents, start="beginning", retry=PATIENT):
-        wait_until(lambda: any(each.error for each in Admin(j).consumers()))
+        wait_until(lambda: any(each.error for each in j.admin.consumers()))
     clock.advance(7 * DAY - 1)
     failures.clear()
     with j.consumer("shop", intents=intents, retry=PATIENT):  # A deployment doesn't restart the week.
-        wait_until(lambda: failures and Admin(j).consumers()[0].error)
+        wait_until(lambda: failures and j.admin.consumers()[0].error)
         assert not needs_operator(j)
 
         clock.advance(1)
@@ -229,7 +228,7 @@ def test_consumer_is_stuck_once_a_key_has_conflicted_for_a_week(j: Journal, cloc
 
     j.append_all("shop", [("1", 10), ("2", 20)])
     with j.consumer("shop", intents=intents, start="beginning", retry=PATIENT):
-        wait_until(lambda: any(each.error for each in Admin(j).consumers()))
+        wait_until(lambda: any(each.error for each in j.admin.consumers()))
         assert not needs_operator(j)
 
         clock.advance(7 * DAY)
@@ -249,7 +248,7 @@ def test_direct_effect_is_hung_when_a_consumers_would_be(
 
         clock.advance(1)
         assert needs_operator(j)
-        assert [each.key for each in Admin(j).status().hung_effects] == ["charge"]
+        assert [each.key for each in j.admin.status().hung_effects] == ["charge"]
         assert metric(j, "journal_effects_hung") == 1
     finally:
         charge.open()
@@ -261,7 +260,7 @@ def test_direct_effect_is_hung_when_a_consumers_would_be(
 def test_consumers_hung_effect_is_reported_once(j: Journal, clock: ManualClock, is_resend: bool) -> None:
     def hang() -> None:
         clock.advance(DAY)
-        status = Admin(j).status()
+        status = j.admin.status()
         alarms.append(len(status.hung_effects) + status.cursors[0].is_stuck)
 
     alarms: list[int] = []
@@ -270,7 +269,7 @@ def test_consumers_hung_effect_is_reported_once(j: Journal, clock: ManualClock, 
     if is_resend:
         tenants.errors["ann"] = ExpiredError()
         tenants.recover()
-        Admin(j).resend_stream("hooks", "ann", **BY)
+        j.admin.resend_stream("hooks", "ann", **BY)
     tenants.during["ann-1"] = hang
 
     tenants.recover()
@@ -297,7 +296,7 @@ def test_sender_with_one_dead_tenant_raises_no_alarm(j: Journal, clock: ManualCl
         return [Intent(event.effect_key("post"), post, idempotent="forever", permanent=(RefusedError,))]
 
     def wait_for_failure_at(op_id: str) -> None:
-        wait_until(lambda: op_id in (Admin(j).status().cursors[1].key or ()), is_expensive=True)
+        wait_until(lambda: op_id in (j.admin.status().cursors[1].key or ()), is_expensive=True)
 
     with (
         j.consumer("ann", stream="hooks/ann", intents=deliveries, start="beginning", retry=PATIENT),
@@ -307,10 +306,10 @@ def test_sender_with_one_dead_tenant_raises_no_alarm(j: Journal, clock: ManualCl
             for number in range(11):
                 j.append("hooks/bob", {}, op_id=f"{day}-{number}")
                 j.append("hooks/ann", {}, op_id=f"{day}-{number}")
-            wait_until(lambda: Admin(j).status().cursors[0].position is None, is_expensive=True)
+            wait_until(lambda: j.admin.status().cursors[0].position is None, is_expensive=True)
             wait_for_failure_at(f"{max(day - 2, 0)}-0")
             clock.advance(DAY)
             if day >= 2:  # A whole day's events expire, with no success between them.
-                Admin(j).retry_consumer("bob", **BY)
+                j.admin.retry_consumer("bob", **BY)
                 wait_for_failure_at(f"{day - 1}-0")
             assert not needs_operator(j)

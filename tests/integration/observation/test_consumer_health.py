@@ -11,7 +11,7 @@ import pytest
 import journal
 from journal import Intent, Journal, NotPerformed, Retry
 from journal._consumers.progress.ownership import OwnedCursor
-from journal.admin import Admin, CursorStatus
+from journal.admin import CursorStatus
 from tests.support.races import Races
 from tests.support.stubs import Boom, Clock, RecordingLogger, Stub
 from tests.support.threads import BackgroundCall, BlockingStub, wait_until
@@ -48,7 +48,7 @@ def mail(send: Any, **options: Any) -> Any:
 
 
 def status(j: Journal) -> CursorStatus:
-    (cursor,) = Admin(j).status().cursors
+    (cursor,) = j.admin.status().cursors
     return cursor
 
 
@@ -94,7 +94,7 @@ def test_restart_on_a_long_backlog_is_healthy_until_apply_hangs(
 
 
 def test_status_names_the_imported_event_at_which_a_read_model_fails(j: Journal, clock: Clock) -> None:
-    j.import_events({"stream": "s", "op_id": f"order-{n}", "data": n - 7, "at": clock.now} for n in range(10))
+    j.store.import_events({"stream": "s", "op_id": f"order-{n}", "data": n - 7, "at": clock.now} for n in range(10))
     positions = [0]
 
     def apply(events: list[journal.Committed]) -> None:
@@ -102,7 +102,7 @@ def test_status_names_the_imported_event_at_which_a_read_model_fails(j: Journal,
 
     retry = Retry(stuck_after=2, initial=0.001)
     BackgroundCall(lambda: j.project("view", apply=apply, checkpoint=lambda: positions[-1], retry=retry))
-    wait_until(lambda: Admin(j).status().needs_operator)
+    wait_until(lambda: j.admin.status().needs_operator)
 
     assert status(j).op_id == "order-7"
 
@@ -113,7 +113,7 @@ def test_stopped_consumer_is_unattended_an_hour_after_an_import(j: Journal, cloc
     clock.advance(WEEK)
     assert not status(j).is_stuck
 
-    j.import_events([{"stream": "s", "op_id": "1", "data": 1, "at": clock.now - WEEK}])
+    j.store.import_events([{"stream": "s", "op_id": "1", "data": 1, "at": clock.now - WEEK}])
     assert not status(j).is_stuck
 
     clock.advance(60 * MINUTE)
@@ -164,7 +164,7 @@ def test_standby_gives_way_at_an_effect_that_it_lacks(
     with journal.open(postgres_url, logger=log) as old, journal.open(postgres_url) as new:
         event = new.append("s", 1, op_id="1")
         consume(new, mail(send), retry=FAST)
-        wait_until(lambda: Admin(new).status().needs_operator)
+        wait_until(lambda: new.admin.status().needs_operator)
 
         consume(old, lambda _: [], on_orphaned=on_orphaned)
         new.wait_for_cursor("mail", event.position, timeout=60)
@@ -194,7 +194,7 @@ def test_erasure_clears_an_error_that_quotes_another_stream(j: Journal, log: Rec
     wait_until(lambda: log.named("consumer_stuck"))
     assert "Elm Street" in str(status(j))
 
-    Admin(j).erase_stream("user-7", actor="ann", reason="request")
+    j.admin.erase_stream("user-7", actor="ann", reason="request")
 
     assert status(j).is_stuck
     assert "Elm Street" not in str(status(j))
@@ -205,7 +205,7 @@ def test_standby_does_not_take_the_cursor_again_at_an_effect_that_it_lacks(postg
     with journal.open(postgres_url) as old, journal.open(postgres_url) as new, journal.open(postgres_url) as newer:
         new.append("s", 1, op_id="1")
         consume(new, mail(send), retry=hourly)
-        wait_until(lambda: Admin(new).status().needs_operator)
+        wait_until(lambda: new.admin.status().needs_operator)
         consume(old, lambda _: [], retry=FAST)
         wait_until(lambda: status(new).reason == "orphaned")
         consume(newer, mail(send), retry=hourly)

@@ -14,7 +14,7 @@ from typer.testing import CliRunner
 
 import journal
 from journal import Committed, Intent, Journal, Retry
-from journal.admin import Admin, CursorStatus
+from journal.admin import CursorStatus
 from journal.cli.app import app as cli
 from journal.contrib.prometheus import JournalCollector
 from tests.support.cli import not_found, run, run_json
@@ -44,7 +44,7 @@ def bouncing_mail(event: Committed) -> list[Intent]:
 
 
 def only_cursor(j: Journal) -> CursorStatus:
-    (cursor,) = Admin(j).status().cursors
+    (cursor,) = j.admin.status().cursors
     return cursor
 
 
@@ -113,7 +113,7 @@ def test_status_prints_the_command_that_moves_an_own_cursor_past_its_event(tmp_p
 def test_consumer_without_attempts_left_is_stuck(j: Journal, location: Any, intents: Any, error: str) -> None:
     j.append("orders", {}, op_id="7")
     call = BackgroundCall(lambda: j.consume("receipts", intents=intents, start="beginning", retry=Retry(stuck_after=1)))
-    wait_until(lambda: Admin(j).status().needs_operator)
+    wait_until(lambda: j.admin.status().needs_operator)
     assert metric(j, "journal_cursor_lag_seconds", cursor="receipts") > 0
     j.close()
     call.result()
@@ -168,7 +168,7 @@ def test_killed_consumer_lags_once_its_own_stream_has_an_event(j: Journal, locat
 
 def test_cursor_before_a_compacted_event_is_stuck(j: Journal) -> None:
     j.save_cursor("receipts", 0)
-    j.compact("orders", j.append("orders", {}, op_id="1").position, past_cursors=["receipts"])
+    j.store.compact("orders", j.append("orders", {}, op_id="1").position, past_cursors=["receipts"])
     assert (only_cursor(j).reason, only_cursor(j).is_stuck) == ("unusable", True)
 
 
@@ -184,7 +184,7 @@ def test_cursor_before_a_corrupt_event_is_stuck(tmp_path: Path) -> None:
 def test_cursor_before_a_restore_has_the_first_event_after_it(tmp_path: Path) -> None:
     with journal.open(tmp_path / "original") as j:
         j.save_cursor("receipts", j.append("orders", {}, op_id="handled").position)
-        j.backup(tmp_path / "backup")
+        j.store.backup(tmp_path / "backup")
         j.append("orders", {}, op_id="lost")
     assert run("store", "restore", tmp_path / "backup", tmp_path / "restored").exit_code == 0
     with journal.open(tmp_path / "restored") as j:
@@ -196,13 +196,13 @@ def test_cursor_before_a_restore_has_the_first_event_after_it(tmp_path: Path) ->
 def test_status_names_what_each_consumer_needs_after_a_restore(tmp_path: Path, location: Any) -> None:
     with journal.open(tmp_path / "original") as j:
         j.append("orders", {}, op_id="kept")
-        j.backup(tmp_path / "backup")
+        j.store.backup(tmp_path / "backup")
         lost = j.append("orders", {}, op_id="lost")
     journal.restore(tmp_path / "backup", location)
     with journal.open(location) as j:
         consumer = BackgroundCall(lambda: j.consume("receipts", intents=bouncing_mail, start="beginning"))
         read_model = BackgroundCall(lambda: j.project("sales", apply=print, checkpoint=lambda: lost.position))
-        wait_until(lambda: [cursor.reason for cursor in Admin(j).status().cursors] == ["restored", "error"])
+        wait_until(lambda: [cursor.reason for cursor in j.admin.status().cursors] == ["restored", "error"])
     consumer.result()
     read_model.result()
 
@@ -214,7 +214,7 @@ def test_status_names_what_each_consumer_needs_after_a_restore(tmp_path: Path, l
 
 def test_search_behind_many_reset_events_uses_the_streams_unless_they_are_many_too(j: Journal) -> None:
     j.append_all("drafts", [(str(number), number) for number in range(1_000)])
-    j.reset("drafts")
+    j.store.reset("drafts")
     j.save_cursor("abandoned", 0)
     assert only_cursor(j).lag_seconds == 0
     j.append("visits", {}, op_id="first")

@@ -6,7 +6,6 @@ from typing import Any
 import pytest
 
 import journal
-from journal.admin import Admin
 from tests.support.stubs import Stub
 
 KEYS: dict[str, Any] = {
@@ -29,7 +28,7 @@ def test_group_has_one_consumer_and_action(
         for name in ["shop", "outlet"] * 4:
             j.recover(name, stream=name, intents=intents, start="beginning", on_uncertain="continue")
 
-        groups = {each.op_id: each.group for each in Admin(j).attention()}
+        groups = {each.op_id: each.group for each in j.admin.attention()}
 
     assert groups["1"] == groups["2"]
     assert len({groups["1"], groups["3"], groups["4"]}) == 3

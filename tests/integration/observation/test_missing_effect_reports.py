@@ -33,7 +33,7 @@ def test_nothing_gives_the_all_clear_until_a_missing_effect_is_acknowledged(tmp_
     with journal.open(tmp_path / "live", logger=json_logger(log)) as j:
         j.recover("mails", intents=lambda _: [])
         j.append("orders", "placed", op_id="7")
-        j.backup(copy)
+        j.store.backup(copy)
         j.append("orders", "paid", op_id="8")
         j.run_effect("charge", lambda: "paid")
 

@@ -12,7 +12,6 @@ from prometheus_client import CollectorRegistry
 import journal
 from journal import Committed, Intent, Journal, NotPerformed
 from journal._consumers.progress import deferred
-from journal.admin import Admin
 from journal.contrib.prometheus import JournalCollector
 from journal.errors import EffectFailedError
 from journal.testing import ManualClock
@@ -75,7 +74,7 @@ def charge(j: Journal, outcomes: list[str], *, is_handled: bool = False) -> None
 def test_alarm_shows_the_latest_error_despite_cancellations(j: Journal, location: Any, *, is_handled: bool) -> None:
     charge(j, [*["no funds", "cancelled"] * 9, "key expired", "cancelled"], is_handled=is_handled)
 
-    assert Admin(j).status().latest_errors == {"charge": "DeclinedError: key expired"}
+    assert j.admin.status().latest_errors == {"charge": "DeclinedError: key expired"}
     assert "The latest error is <code><bdi>DeclinedError: key expired" in page(j)
     j.close()
     assert "'charge' (ten in a row)\n  Error:    DeclinedError: key expired\n" in run("status", location).stdout
@@ -143,11 +142,11 @@ def test_preview_of_a_dismissal_lists_the_types_of_its_events(j: Journal, locati
     j.recover("machines", intents=lambda _: [Intent("resize", Stub(NotPerformed("503")), idempotent=False)])
     listed = r'Event types: Resized (2), TornDown (1), no type (1), "\u001b[2J" (1).'
 
-    preview = Admin(j).dismiss_stream("machines", "vm-49", dry_run=True, **BY)
+    preview = j.admin.dismiss_stream("machines", "vm-49", dry_run=True, **BY)
 
     assert preview.types == {"Resized": 2, "TornDown": 1, "": 1, "\x1b[2J": 1}
     assert listed in page(j, "repair", name="machines", stream="vm-49", action="dismiss-stream")
-    Admin(j).dismiss_stream("machines", "vm-49", **BY)
+    j.admin.dismiss_stream("machines", "vm-49", **BY)
     assert listed in page(j, "repair", name="machines", stream="vm-49", action="resend-stream")
     j.close()
     assert listed in run("retry", location, "machines", "--stream", "vm-49", "--resend", "--dry-run").stdout

@@ -117,7 +117,7 @@ def test_read_error_is_logged_without_secrets_and_reported_as_down(
     registry = CollectorRegistry()
     with journal.open(tmp_path / "one", redact=lambda text: text.replace("ann", "someone")) as j:
         registry.register(JournalCollector(j))
-        monkeypatch.setattr(journal.Journal, "stats", fail)
+        monkeypatch.setattr(journal.store.StoreAdmin, "stats", fail)
         caplog.clear()
 
         assert scrape(registry, tmp_path / "one") == {"up": 0}

@@ -252,4 +252,4 @@ def test_timer_fires_although_a_span_processor_raises(j: Journal, telemetry: Tel
     telemetry.tracers.add_span_processor(mock.Mock(on_start=mock.Mock(side_effect=OSError)))
     j.schedule("orders", "expired", op_id="expiry", after=timedelta(0))
 
-    assert j.fire_timers() == 1
+    assert j.admin.fire_timers() == 1

@@ -14,7 +14,6 @@ from journal import Committed, Intent, Journal, Retry, RetryAfter
 from journal._operator.reports import overview
 from journal._operator.reports.headline import headline
 from journal._operator.reports.waiting import unsettled_effects
-from journal.admin import Admin
 from journal.contrib.prometheus import JournalCollector
 from journal.testing import ManualClock
 from journal.ui import create_app
@@ -51,7 +50,7 @@ def charges(lookup_error: Exception | None = None) -> Callable[[Committed], list
 
 def listed(j: Journal) -> list[Any]:
     """Return the keys that an operator is asked to resolve, after checking that all reports agree."""
-    admin = Admin(j)
+    admin = j.admin
     keys = [each.record.key for each in admin.attention()]
     registry = CollectorRegistry()
     registry.register(JournalCollector(j))
@@ -64,7 +63,7 @@ def listed(j: Journal) -> list[Any]:
 
 
 def wait_for_error(j: Journal, text: str) -> None:
-    wait_until(lambda: any(text in str(each.error) for each in Admin(j).consumers()))
+    wait_until(lambda: any(text in str(each.error) for each in j.admin.consumers()))
 
 
 @pytest.mark.parametrize("concurrency", [1, 4])
@@ -76,22 +75,22 @@ def test_effect_is_listed_an_hour_after_its_attempt(
     with j.consumer("shop", intents=intents, start="beginning", retry=PATIENT, concurrency=concurrency):
         wait_for_error(j, "lookup failed")
         if delay == "paused":
-            Admin(j).pause("shop", **BY)
+            j.admin.pause("shop", **BY)
         clock.advance(HOUR - 1)
-        assert (listed(j), Admin(j).status().needs_operator) == ([], False)
+        assert (listed(j), j.admin.status().needs_operator) == ([], False)
 
         clock.advance(1)
-        assert (listed(j), Admin(j).status().needs_operator) == (["charge"], True)
+        assert (listed(j), j.admin.status().needs_operator) == (["charge"], True)
 
 
 @pytest.mark.parametrize("concurrency", [1, 4])
 def test_stuck_consumer_names_the_error_and_its_effect_keeps_waiting(j: Journal, concurrency: int) -> None:
     retry = Retry(stuck_after=3, initial=0.01, maximum=0.05)
     with j.consumer("shop", intents=charges(), start="beginning", retry=retry, concurrency=concurrency):
-        wait_until(lambda: Admin(j).status().needs_operator)
+        wait_until(lambda: j.admin.status().needs_operator)
 
         assert listed(j) == []
-        assert headline(Admin(j).status()) == (
+        assert headline(j.admin.status()) == (
             "Action required: 1 stuck consumer. "
             "'shop': Its lookup failed (ConnectionError: lookup is down) after: TimeoutError: no answer"
         )
@@ -104,7 +103,7 @@ def test_effect_is_listed_at_once_if_its_consumer_will_not_look_it_up(j: Journal
     assert listed(j) == []
 
     if ending == "parked":
-        Admin(j).park_event("shop", stopped.position, force=True, **BY)
+        j.admin.park_event("shop", stopped.position, force=True, **BY)
     elif ending == "deleted":
         j.delete_cursor("shop")
     else:
@@ -116,7 +115,7 @@ def test_effect_is_listed_at_once_if_its_consumer_will_not_look_it_up(j: Journal
 def test_effect_without_a_lookup_is_listed_at_the_first_retry(j: Journal) -> None:
     charge = Intent("charge", Stub(TimeoutError()), idempotent=False)
     with j.consumer("shop", intents=lambda _: [charge], start="beginning", retry=PATIENT):
-        wait_until(lambda: Admin(j).status().uncertain)
+        wait_until(lambda: j.admin.status().uncertain)
 
         assert listed(j) == ["charge"]
 
@@ -134,12 +133,12 @@ def test_effect_that_is_found_while_the_status_is_read_is_not_listed(
 
     monkeypatch.setattr(overview, "unsettled_effects", read_and_let_the_consumer_finish)
 
-    assert not Admin(j).status().needs_operator
+    assert not j.admin.status().needs_operator
 
 
 def test_consumer_keeps_its_error_during_the_retry_after_a_lookup(j: Journal) -> None:
     def read_error() -> str | None:
-        return Admin(j).consumers()[0].error
+        return j.admin.consumers()[0].error
 
     j.recover("shop", intents=charges())
     retry = Intent("charge", read_error, reconcile=Stub(journal.NotPerformed("no such charge")))

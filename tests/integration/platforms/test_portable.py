@@ -65,7 +65,7 @@ def test_handle_follows_a_file_that_another_process_grows(tmp_path: Path, readon
     with journal.open(tmp_path, readonly=readonly) as j:
         subprocess.run([sys.executable, "-c", GROW, tmp_path], check=True)
         assert [committed.op_id for committed in j.read()] == ["large"]
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []
     assert (tmp_path / "data.mdb").stat().st_size <= 2**23
 
 

@@ -11,7 +11,6 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 import journal
-from journal.admin import Admin
 from journal.contrib.prometheus import JournalCollector
 from journal.testing import FakeProvider, ManualClock
 from tests.support.cli import run, run_json
@@ -86,14 +85,14 @@ def test_malformed_outbox_row_is_refused_and_reported_and_blocks_nothing(
         with connect(postgres_url) as connection:
             insert_stored(connection, content)
             j.enqueue(connection, "s", 1, op_id="good")
-        (finding,) = j.verify()
+        (finding,) = j.store.verify()
         assert (finding.table, finding.problem.startswith("entry 1 is malformed")) == ("outbox", True)
         assert sql(postgres_url, "SELECT id, op_id FROM outbox ORDER BY id") == [(1, None), (2, "good")]
         assert run_json("status", postgres_url)[0]["outbox_seconds"] < 3_600
-        j.backup(tmp_path / "backup")
+        j.store.backup(tmp_path / "backup")
 
         assert j.drain() == 1
-        assert Admin(j).retry_outbox(1, actor="ann", reason="fixed")
+        assert j.admin.retry_outbox(1, actor="ann", reason="fixed")
         assert j.drain() == 0
         assert [each.op_id for each in j.read("s")] == ["good"]
     for command in ("status", "store outbox", "store verify"):
@@ -107,7 +106,7 @@ def test_malformed_outbox_row_is_refused_and_reported_and_blocks_nothing(
 
 def test_reindex_advises_restoring_a_backup(postgres_url: str) -> None:
     with journal.open(postgres_url) as j, pytest.raises(TypeError, match="PostgreSQL, restore a backup"):
-        j.reindex()
+        j.store.reindex()
 
 
 def test_views_match_the_events_the_effects_and_the_outbox(postgres_url: str) -> None:
@@ -177,7 +176,7 @@ def test_service_moves_with_a_timer_and_an_interrupted_effect(
 
     with journal.open(locations[-1], clock=clock) as j:
         assert j.recover("mails", intents=intents).stopped is None
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []
     assert mailer.deliveries() == {"receipt": 1, "reminder": 1}
     with pytest.raises(journal.errors.JournalUnavailableError):
         journal.open(locations[1])
@@ -191,11 +190,11 @@ def test_idle_handle_does_not_take_deletion_for_lost_history(postgres_url: str) 
         j.append_all("mails", [("b", 2), ("c", 3)])
         j.save_cursor("reader", j.head())
         clock.advance(timedelta(days=3))
-        j.forget_events("mails", older_than=timedelta(days=2))
+        j.store.forget_events("mails", older_than=timedelta(days=2))
         assert sql(postgres_url, "SELECT FROM log WHERE position = %s", seen) == []
 
         assert idle.run_effect("new", lambda: 1) == 1
-        assert (idle.restored(), list(idle.verify())) == (None, [])
+        assert (idle.admin.restored(), list(idle.store.verify())) == (None, [])
 
 
 def test_effect_with_a_late_success_cannot_be_resolved_as_not_performed(postgres_url: str) -> None:
@@ -206,4 +205,4 @@ def test_effect_with_a_late_success_cannot_be_resolved_as_not_performed(postgres
     with journal.open(postgres_url) as j:
         assert j.effect("mail", run=send) == journal.Uncertain()
         with pytest.raises(journal.errors.EffectConflictError):
-            Admin(j).resolve("mail", journal.NotPerformed("not found"), actor="ann", reason="checked")
+            j.admin.resolve("mail", journal.NotPerformed("not found"), actor="ann", reason="checked")

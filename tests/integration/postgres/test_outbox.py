@@ -11,7 +11,6 @@ from typing import Any
 import pytest
 
 import journal
-from journal.admin import Admin
 from tests.support.postgres import connect, sql
 from tests.support.stubs import Stub
 from tests.support.threads import wait_until
@@ -150,7 +149,7 @@ def test_new_event_for_a_stream_without_a_reducer_is_refused(postgres_server: st
             j.enqueue(connection, "order-1", Order(3), op_id="next")
 
         assert j.drain() == 1
-        (refused,) = Admin(j).outbox()
+        (refused,) = j.admin.outbox()
         assert refused.op_id == "new"
         assert "has no reducer" in str(refused.reason)
 

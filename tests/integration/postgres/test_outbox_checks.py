@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 
 import journal
-from journal.admin import Admin
 from tests.integration.ui.support import mounted
 from tests.support.async_adapter import Loop
 from tests.support.cli import run
@@ -105,12 +104,12 @@ def test_reader_leaves_events_to_the_service(
             future.result()
 
     with journal.open(postgres_url) as reader:
-        assert Admin(reader).status().unchecked == 3
+        assert reader.admin.status().unchecked == 3
         enqueue(reader, postgres_server, 3)
     with open_service(authorize=no_debt) as service:
         service.recover(intents=lambda _: [])
         assert [each.data for each in service.read()] == [0, 1, 2, 3]
-        assert [(each.data, each.metadata) for each in Admin(service).outbox() if each.reason] == [(-9, {"via": "web"})]
+        assert [(each.data, each.metadata) for each in service.admin.outbox() if each.reason] == [(-9, {"via": "web"})]
 
 
 def test_idle_service_takes_held_events_in_order(
@@ -135,12 +134,12 @@ def test_removed_check_needs_an_operator_until_it_is_replaced(
     with journal.open(postgres_url, clock=lambda: now, **checks) as j:
         enqueue(j, postgres_server, -1)
         assert j._wait(0, 0) == 0
-        assert not Admin(j).status().needs_operator
+        assert not j.admin.status().needs_operator
         now += 300 * 10**9
-        status = Admin(j).status()
+        status = j.admin.status()
         assert (status.needs_operator, status.unchecked, status.outbox, status.outbox_seconds) == (True, 1, 1, 300)
-        assert j.stats().outbox_waiting == len(Admin(j).outbox()) == 1
-        assert list(j.verify()) == []
+        assert j.store.stats().outbox_waiting == len(j.admin.outbox()) == 1
+        assert list(j.store.verify()) == []
         assert "drain(replace_checks=True)" in run("status", postgres_url).output
         with mounted(j) as client:
             assert "The outbox holds 1 event" in client.get("").text
@@ -148,7 +147,7 @@ def test_removed_check_needs_an_operator_until_it_is_replaced(
         assert j.drain(replace_checks=True) == 1
         enqueue(j, postgres_server, -2)
         assert j._wait(1, 0) == 2
-        assert not Admin(j).status().needs_operator
+        assert not j.admin.status().needs_operator
 
 
 def test_entry_that_has_just_been_admitted_is_not_held(postgres_url: str, postgres_server: str, races: Races) -> None:
@@ -159,7 +158,7 @@ def test_entry_that_has_just_been_admitted_is_not_held(postgres_url: str, postgr
 
         reader.recover(intents=lambda _: [])
 
-        assert list(Admin(reader).outbox()) == []
+        assert list(reader.admin.outbox()) == []
 
 
 def test_entry_is_not_held_for_a_check_that_has_just_been_removed(
@@ -185,4 +184,4 @@ def test_stream_is_not_erased_while_one_of_its_entries_is_held(postgres_url: str
         reader.recover(intents=lambda _: [])
 
         with pytest.raises(journal.errors.InvalidCompactionError, match="waits in the outbox"):
-            Admin(reader).erase_stream("ann", actor="eve", reason="asked")
+            reader.admin.erase_stream("ann", actor="eve", reason="asked")

@@ -7,7 +7,6 @@ import pytest
 
 import journal
 from journal._log import append, checks
-from journal.admin import Admin
 from journal.errors import JournalBusyError
 from tests.support.outbox import call_function
 from tests.support.postgres import connect
@@ -52,7 +51,7 @@ def test_enqueued_name_is_taken_once_it_is_drained(
         assert other.drain() == 1
 
         check_taken(j, "ann")
-        assert list(j.verify(deep=True)) == []
+        assert list(j.store.verify(deep=True)) == []
 
 
 def test_name_that_only_the_new_release_converts_is_taken_if_the_old_one_drains_it(empty_postgres_journal: str) -> None:
@@ -100,4 +99,4 @@ def test_event_with_too_many_values_is_refused_and_blocks_no_other(empty_postgre
         assert j.drain() == 1
 
         assert [event.op_id for event in j.read(by_word("7"))] == ["small"]
-        assert [entry.op_id for entry in Admin(j).outbox()] == ["large"]
+        assert [entry.op_id for entry in j.admin.outbox()] == ["large"]

@@ -105,17 +105,17 @@ def never_analyze(j: Journal, url: str) -> None:
 
 
 def analyze_empty(j: Journal, url: str) -> None:
-    j.vacuum()
+    j.store.vacuum()
 
 
 def analyze_one_event(j: Journal, url: str) -> None:
     append_events(j, "first", 1)
-    j.vacuum()
+    j.store.vacuum()
 
 
 def analyze_one_stream(j: Journal, url: str) -> None:
     append_events(j, "first", 200)
-    j.vacuum()
+    j.store.vacuum()
 
 
 def analyze_after_deletion(j: Journal, url: str) -> None:
@@ -187,7 +187,7 @@ def measure_writes(j: Journal, meter: Meter) -> None:
             j.enqueue(meter.connection, name, Registered(name), op_id="enqueued")
         assert j.drain() == 1
     with meter.measure("compact"):
-        assert j.compact(name, through=j.head(), past_tags=["username"])
+        assert j.store.compact(name, through=j.head(), past_tags=["username"])
     with meter.open() as rival, meter.measure("reservation"):
         lose_twice(j, rival, name)
 
@@ -236,7 +236,7 @@ def test_calls_read_few_rows_after_pg_restore(cluster: Cluster, meter: Meter) ->
     with meter.measure("first open"):
         j = meter.open()
     with j:
-        assert j.restored() is not None
+        assert j.admin.restored() is not None
         j.confirm_restored(without_logs=True)
         measure_reads(j, meter)
         measure_writes(j, meter)

@@ -12,7 +12,6 @@ from starlette.testclient import TestClient
 
 import journal
 import journal.ui
-from journal.admin import Admin
 from tests.integration.ui.support import mounted
 from tests.support import postgres
 from tests.support.cli import json_logger, run, run_json
@@ -47,7 +46,7 @@ def test_reader_sees_pg_restore_and_no_mark_hides_losses(new_cluster: Callable[.
         j.append("ann", 1, op_id="saved")
         j.step("quote", lambda: 1)
         postgres.run("pg_dump", "-Fc", "-f", dump, cluster.url)
-        Admin(j).erase_effect("quote", actor="ann", reason="asked")
+        j.admin.erase_effect("quote", actor="ann", reason="asked")
         j.append("ann", 2, op_id="lost")
         j.effect("mail", run=lambda: "sent")
     assert run("status", reader).exit_code == 0
@@ -84,7 +83,7 @@ def test_writer_can_confirm_and_release_but_a_reader_cannot(
 ) -> None:
     log = tmp_path / "old.log"
     with journal.open(tmp_path / "live", logger=json_logger(log)) as j:
-        j.backup(tmp_path / "backup")
+        j.store.backup(tmp_path / "backup")
         j.append("ann", 1, op_id="lost")
     cluster = new_cluster()
     journal.restore(tmp_path / "backup", cluster.url)
@@ -109,7 +108,7 @@ def test_writer_can_confirm_and_release_but_a_reader_cannot(
 def test_enqueued_event_that_waits_for_a_release_is_not_reported_as_refused(postgres_url: str, tmp_path: Path) -> None:
     log = tmp_path / "old.log"
     with journal.open(tmp_path / "live", logger=json_logger(log)) as j:
-        j.backup(tmp_path / "backup")
+        j.store.backup(tmp_path / "backup")
         j.append("ann", 1, op_id="lost")
     journal.restore(tmp_path / "backup", postgres_url)
     with journal.open(postgres_url) as j:
@@ -117,7 +116,7 @@ def test_enqueued_event_that_waits_for_a_release_is_not_reported_as_refused(post
         with postgres.connect(postgres_url) as connection:
             j.enqueue(connection, "ann", 2, op_id="new")
         assert j.drain() == 0
-        assert j.stats().outbox_refused == 0
+        assert j.store.stats().outbox_refused == 0
 
     status = run("status", postgres_url).stdout
 

@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 import journal
-from journal.admin import Admin
 from journal.errors import UnsupportedFormatError
 from tests.support import cli, postgres
 from tests.support.releases import STORES, WITH_JOBS, Fixture, fixtures_of
@@ -107,6 +106,6 @@ def test_job_in_the_outbox_is_rejected_and_kept(postgres_url: str, tmp_path: Pat
         j.drain()
 
         assert [event.op_id for event in j.read()] == ["first", "before", "after"]
-        (entry,) = Admin(j).outbox()
+        (entry,) = j.admin.outbox()
         assert (entry.stream, entry.op_id) == ("welcome", "ann")
         assert "1.0.0rc6" in str(entry.reason)

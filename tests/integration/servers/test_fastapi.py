@@ -95,7 +95,7 @@ def check_journal(server: Server, *names: str) -> None:
     with journal.open(server.journal, events=Payment) as j:
         assert sorted(committed.data.name for committed in j.read()) == sorted(names)
         assert [record.phase for record in j.effects()] == ["accepted"] * len(names)
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []
 
 
 def test_run_continues_after_the_client_disconnects(server: Server, provider: Provider) -> None:

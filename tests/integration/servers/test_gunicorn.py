@@ -51,7 +51,7 @@ def test_workers_with_their_own_handles_run_effects_concurrently(
     assert len(server.events("closed")) == 3
     with journal.open(server.journal, events=Payment) as j:
         assert {committed.data.name for committed in j.read()} == set(names)
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []
 
 
 def test_one_key_through_all_workers_is_delivered_once(server: Server, provider: Provider) -> None:
@@ -179,4 +179,4 @@ def test_master_handle_remains_usable_after_forks(server: Server, provider: Prov
     assert {event["pid"] for event in appended} == {server.pid}
     with journal.open(server.journal, events=Payment) as j:
         assert [committed.data.cents for committed in j.read("master")] == [0, 1, 2, 3]
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []

@@ -44,4 +44,4 @@ def test_parent_and_children_share_a_journal(tmp_path: Path, provider: Provider,
     with journal.open(tmp_path / "journal", events=Payment) as j:
         assert sorted(committed.data.name for committed in j.read()) == sorted(names)
         assert {record.phase for record in j.effects()} == {"accepted"}
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []

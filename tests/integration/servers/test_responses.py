@@ -10,7 +10,6 @@ import pytest
 from fastapi import FastAPI
 
 import journal
-from journal.admin import Admin
 from journal.values import Stats
 
 
@@ -36,7 +35,7 @@ def test_route_returns_result_types_as_objects(is_typed: bool) -> None:
         j.append("receipts", Receipt(Card(brand="visa")), op_id="7")
         j.run_effect("mail", lambda: "sent")
         j.save_cursor("mails", 0)
-        values = [j.get_effect("mail"), Admin(j).status(), next(j.read())]
+        values = [j.get_effect("mail"), j.admin.status(), next(j.read())]
     record, status, committed = (asyncio.run(respond(value, is_typed)) for value in values)
     assert (record["proof"], status["cursors"][0]["name"]) == ("sent", "mails")
     assert (committed["op_id"], committed["data"]) == ("7", {"card": {"brand": "visa"}})
@@ -44,5 +43,5 @@ def test_route_returns_result_types_as_objects(is_typed: bool) -> None:
 
 def test_result_type_is_still_stored_as_a_struct() -> None:
     with journal.open(":memory:") as j:
-        stats = j.stats()
+        stats = j.store.stats()
         assert j.step("stats", lambda: stats, returns=Stats) == stats

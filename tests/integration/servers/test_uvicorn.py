@@ -38,7 +38,7 @@ def test_every_worker_appends_and_runs(server: Server, provider: Provider) -> No
     assert len(server.events("closed")) == 2
     with journal.open(server.journal, events=Payment) as j:
         assert [committed.data.name for committed in j.read()] == ["first", "second"]
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []
 
 
 def test_one_key_through_both_workers_is_delivered_once(server: Server, provider: Provider) -> None:

@@ -20,7 +20,6 @@ from starlette.routing import Route, Router
 
 import journal
 from journal import Accepted, Committed, Intent, Journal, NotPerformed, Uncertain
-from journal.admin import Admin
 from tests.integration.ui.support import ACTION_PATHS, HOSTILE, JARGON, LOST, LOST_KEY, PAGES, PAUSE, mounted, order
 from tests.support.browser import serve
 from tests.support.checkout import DECLINED, Checkout
@@ -141,7 +140,7 @@ def test_live_update_keeps_the_form_and_a_stale_action_is_rejected(page: Page, o
         page.goto(f"{client.base_url}{LOST}")
         if draft:
             reason.fill(draft)
-        Admin(orders).resolve(LOST_KEY, Uncertain(), actor="ben", reason="asked the provider")
+        orders.admin.resolve(LOST_KEY, Uncertain(), actor="ben", reason="asked the provider")
         head = orders.head()
         page.clock.run_for(3_000)
 
@@ -165,7 +164,7 @@ def test_page_on_another_port_cannot_frame_the_site_or_submit_a_form(page: Page,
         attack = HTMLResponse(f"""<iframe src='{client.base_url}'></iframe>
             <form method=post action='{client.base_url}{LOST}'>
             <input name=action value=resend><input name=reason value=x>
-            <input name=position value={orders.history(LOST_KEY)[-1].position}><button>Win</button>""")
+            <input name=position value={orders.store.history(LOST_KEY)[-1].position}><button>Win</button>""")
         with serve(Router([Route("/", attack)])) as url:
             page.goto(url)
             assert page.frames[1].url.startswith("chrome-error:")
@@ -193,7 +192,7 @@ def test_hostile_text_is_inert_and_every_linked_page_fits_a_phone(page: Page, tm
         return [Intent(event.op_id, run=mail, idempotent=False, permanent=PermissionError)]
 
     with journal.open(tmp_path / "<img data-evil>") as j:
-        admin = Admin(j)
+        admin = j.admin
         for case in list(errors):
             data = {HOSTILE: HOSTILE, "case": case}
             event = j.append(HOSTILE, data, op_id=case + HOSTILE, actor=HOSTILE, metadata={"note": HOSTILE})
@@ -254,7 +253,7 @@ def test_slow_page_is_refreshed_less_often(page: Page, orders: Journal) -> None:
                 return send(url);
             };
         }""")
-        Admin(orders).resolve(LOST_KEY, Accepted(None), actor="ben", reason="found")
+        orders.admin.resolve(LOST_KEY, Accepted(None), actor="ben", reason="found")
         page.clock.run_for(13_000)
         page.evaluate("respond()")
         expect(page.locator("tr", has_text="lost@")).to_contain_text("accepted")
@@ -369,7 +368,7 @@ def test_incident_with_four_causes_is_cleared_one_cause_at_a_time(page: Page, tm
 
 def test_unchecked_effect_is_left_out_of_a_resolution(page: Page, tmp_path: Path) -> None:
     with journal.open(tmp_path / "live") as j:
-        j.backup(tmp_path / "copy")
+        j.store.backup(tmp_path / "copy")
     with journal.open(tmp_path / "copy", grace=0) as j, mounted(j, allow_writes=True) as client:
         j.confirm_restored(without_logs=True)
         for invoice in range(24):

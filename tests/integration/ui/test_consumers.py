@@ -12,7 +12,6 @@ from prometheus_client import CollectorRegistry
 
 import journal
 from journal._consumers.repairs import cursor_actions
-from journal.admin import Admin
 from journal.contrib.prometheus import JournalCollector
 from journal.testing import ManualClock
 from tests.integration.ui.support import HOSTILE, mounted
@@ -153,7 +152,7 @@ def test_unfinished_repair_needs_an_operator_until_it_is_dismissed(page: Page, t
         registry.register(JournalCollector(j))
         payouts = Payouts(j)
         key = payouts.refuse("ann").effect_key("pay")
-        Admin(j).resolve(key, journal.NotPerformed("closed"), resend=resend, actor="bob", reason="reopened")
+        j.admin.resolve(key, journal.NotPerformed("closed"), resend=resend, actor="bob", reason="reopened")
         payouts.recover()
         assert registry.get_sample_value("journal_needs_operator", {"path": j.path}) == 1
 
@@ -177,7 +176,7 @@ def test_old_page_neither_dismisses_a_resolved_event_nor_runs_a_dismissed_one(tm
         event = payouts.refuse("ann")
         payouts.closed.clear()
         (refused,) = j.effects(phase="failed")
-        Admin(j).resolve(refused.key, journal.NotPerformed("closed"), actor="bob", reason="reopened")
+        j.admin.resolve(refused.key, journal.NotPerformed("closed"), actor="bob", reason="reopened")
 
         form = {"action": "dismiss", "position": refused.position, "reason": "paid by hand"}
         assert client.post("dismiss", params={"key": json.dumps(refused.key)}, data=form).status_code == 409
@@ -194,7 +193,7 @@ def test_retry_does_not_revive_an_event_that_is_dismissed_just_before_its_commit
         payouts = Payouts(j)
         event = payouts.refuse("ann")
         payouts.closed.clear()
-        admin = Admin(j)
+        admin = j.admin
         admin.resolve(event.effect_key("pay"), journal.NotPerformed("closed"), actor="bob", reason="reopened")
         form = {"action": "run-parked", "event": event.position, "position": status_of(j).parked[0].at, "reason": "x"}
         by = {"actor": "eve", "reason": "paid by hand"}
@@ -214,7 +213,7 @@ def test_event_that_cannot_be_decoded_is_parked(page: Page, tmp_path: Path) -> N
         page.locator("#parked").get_by_role("link", name="order-7").click()
         expect(page.locator(".payload")).to_have_text("7")
         wait_until_current(j)
-        assert (recorded(j), receipts.done, Admin(j).status().needs_operator) == (SHIPPED, [*SHIPPED], False)
+        assert (recorded(j), receipts.done, j.admin.status().needs_operator) == (SHIPPED, [*SHIPPED], False)
 
 
 @pytest.mark.needs("chromium")
@@ -231,7 +230,7 @@ def test_hung_effect_names_its_process_and_is_resolved_after_a_restart(page: Pag
         page.get_by_label("It did not happen").check()
         submit(page, "Record outcome", "not performed")
         wait_until_current(j)
-        assert (recorded(j), receipts.done, Admin(j).status().needs_operator) == (SHIPPED, [*SHIPPED], False)
+        assert (recorded(j), receipts.done, j.admin.status().needs_operator) == (SHIPPED, [*SHIPPED], False)
 
 
 @pytest.mark.needs("chromium")
@@ -250,7 +249,7 @@ def test_abandoned_cursor_with_a_hostile_name_is_moved_and_deleted_on_a_phone(pa
 
         page.get_by_role("link", name="Delete the cursor").click()
         submit(page, "Delete the cursor", "was deleted")
-        assert (Admin(j).status().cursors, recorded(j)) == ([], {})
+        assert (j.admin.status().cursors, recorded(j)) == ([], {})
 
 
 @pytest.mark.needs("chromium")
@@ -310,7 +309,7 @@ def test_stuck_consumer_that_retries_by_itself_shows_its_next_attempt(tmp_path: 
 
 def test_page_promises_no_repeat_if_the_event_is_gone(tmp_path: Path) -> None:
     with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
-        j.compact("sales", Payouts(j).refuse("ann").position)
+        j.store.compact("sales", Payouts(j).refuse("ann").position)
         (refused,) = j.effects(phase="failed")
 
         text = client.get("effect", params={"key": json.dumps(refused.key)}).text
@@ -341,7 +340,7 @@ def test_overview_reports_a_run_of_permanent_failures_and_an_old_park(page: Page
         j.append_all("orders", [(str(number), number) for number in range(10)])
         j.recover("receipts", intents=intents)
         event = j.append("orders", 10, op_id="10")
-        Admin(j).park_event("receipts", event.position, actor="ana", reason="later", force=True)
+        j.admin.park_event("receipts", event.position, actor="ana", reason="later", force=True)
         clock.advance(7 * 86_400)
 
         page.goto(str(client.base_url))
@@ -498,7 +497,7 @@ def test_forecast_names_a_failed_retry_only_for_its_own_stream(tmp_path: Path) -
         tenants.append("ann-1", "bob-1", "ann-2")
         tenants.recover()
         tenants.fail("ann")
-        Admin(j).resend_stream("hooks", "ann", through=tenants.at["ann-1"], actor="eve", reason="fixed")
+        j.admin.resend_stream("hooks", "ann", through=tenants.at["ann-1"], actor="eve", reason="fixed")
         tenants.recover()
         with tenants.running():
             tenants.wait_for(blocked=1)

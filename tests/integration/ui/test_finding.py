@@ -10,7 +10,6 @@ import pytest
 from playwright.sync_api import Page, expect
 
 import journal
-from journal.admin import Admin
 from tests.integration.ui.support import mounted
 from tests.support.cli import run_json
 from tests.support.payouts import Payouts
@@ -43,7 +42,7 @@ def test_declined_payment_is_on_the_overview_of_thirty_consumers(
         page.get_by_role("link", name="Permanent failures 1").click()
         expect(page.get_by_role("table")).to_contain_text("AccountClosedError: ann")
 
-        Admin(j).dismiss_event("payouts", event.position, actor="ana", reason="paid by hand")
+        j.admin.dismiss_event("payouts", event.position, actor="ana", reason="paid by hand")
         assert "No action required." in client.get("").text
 
 

@@ -7,7 +7,6 @@ import pytest
 
 import journal
 from journal import Journal
-from journal.admin import Admin
 from tests.integration.ui.support import HOSTILE, mounted
 from tests.support.cli import json_logger
 
@@ -18,10 +17,10 @@ def restored(tmp_path: Path) -> Iterator[Journal]:
     log = tmp_path / "old.log"
     with journal.open(tmp_path / "live", logger=json_logger(log)) as j:
         j.recover("mails", intents=lambda _: [], start="end")
-        j.backup(tmp_path / "copy")
+        j.store.backup(tmp_path / "copy")
         j.append("ann", 1, op_id="1")
         j.append(HOSTILE, 1, op_id=HOSTILE)
-        Admin(j).pause("mails", actor="ana", reason="outage")
+        j.admin.pause("mails", actor="ana", reason="outage")
     with journal.open(tmp_path / "copy") as j:
         j.confirm_restored(logs=[log])
         j.append("ann", 1, op_id="1")
@@ -29,7 +28,7 @@ def restored(tmp_path: Path) -> Iterator[Journal]:
 
 
 def form(j: Journal, action: str, **fields: str) -> dict[str, str]:
-    restore = j.restored()
+    restore = j.admin.restored()
     assert restore is not None
     return {"action": action, "position": restore.restore_id, "reason": "checked", **fields}
 
@@ -70,4 +69,4 @@ def test_rejected_release_changes_nothing(
         response = client.post("holds", data=form(restored, "release-stream", **fields))
 
     assert (response.status_code, message in response.text) == (code, True)
-    assert Admin(restored).status().held_streams == 3
+    assert restored.admin.status().held_streams == 3

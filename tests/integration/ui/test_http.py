@@ -10,7 +10,6 @@ from starlette.responses import RedirectResponse
 
 import journal
 from journal import Journal, NotPerformed
-from journal.admin import Admin
 from journal.testing import ManualClock
 from journal.ui import create_app
 from tests.integration.ui.support import JARGON, LOST, LOST_KEY, PAGES, POISON, mounted, order
@@ -18,7 +17,7 @@ from tests.integration.ui.support import JARGON, LOST, LOST_KEY, PAGES, POISON, 
 
 def form(orders: Journal, action: str, **fields: str) -> dict[str, Any]:
     """Return a valid form for `POISON` or `LOST`."""
-    record = Admin(orders).consumers()[0] if action == "park" else orders.history(LOST_KEY)[-1]
+    record = orders.admin.consumers()[0] if action == "park" else orders.store.history(LOST_KEY)[-1]
     return {"action": action, "reason": "ticket 12", "position": record.position, **fields}
 
 
@@ -29,17 +28,17 @@ def check_pages_and_actions(orders: Journal) -> None:
             assert text in page, path
             assert JARGON.findall(page) == [], path
         assert "ticket 12" in client.post(POISON, data=form(orders, "park"), follow_redirects=True).text
-        (parked,) = Admin(orders).consumers()[0].parked
+        (parked,) = orders.admin.consumers()[0].parked
         assert (parked.op_id, parked.actor) == ("poison", "ana")
         for action, phase in (("uncertain", "uncertain"), ("not-performed", "failed"), ("accepted", "accepted")):
             data = form(orders, action, result='"message-2"')
             client.post(LOST, data=data, follow_redirects=True).raise_for_status()
-            event = orders.history(LOST_KEY)[-1]
+            event = orders.store.history(LOST_KEY)[-1]
             assert (event.phase, event.reason) == (phase, "ticket 12 (by ana)")
         assert orders.result(LOST_KEY) == "message-2"
         assert "No uncertain effects" in client.get("effects").text
 
-        Admin(orders).erase_effect(LOST_KEY, actor="ana", reason="requested")
+        orders.admin.erase_effect(LOST_KEY, actor="ana", reason="requested")
         assert "message-2" not in client.get(LOST).text
 
 
@@ -57,7 +56,7 @@ def test_pages_work_after_effects_were_pruned() -> None:
         j.effect(("mail", "a"), run=lambda: "message-1")
         j.append("orders", 1, op_id="a")
         clock.advance(60)
-        assert j.prune_effects(settled_before=clock.now) == 1
+        assert j.store.prune_effects(settled_before=clock.now) == 1
 
         for path in ("", "effects?all=1", "search?q=a", "search?q=mail"):
             client.get(path).raise_for_status()
@@ -82,7 +81,7 @@ def test_long_history_shows_the_first_and_latest_events(orders: Journal) -> None
     for _ in range(270):
         with pytest.raises(NotPerformed):
             orders.run_effect("often", decline)
-    positions = [str(event.position) for event in orders.history("often")]
+    positions = [str(event.position) for event in orders.store.history("often")]
 
     with mounted(orders) as client:
         page = client.get('effect?key="often"').text
@@ -170,7 +169,7 @@ def test_invalid_option_is_rejected(orders: Journal, name: str, value: object, e
 
 def test_outcome_that_contradicts_a_success_is_rejected_with_its_reason(orders: Journal) -> None:
     head = orders.head()
-    position = orders.history(("mail", "sent@example.org"))[-1].position
+    position = orders.store.history(("mail", "sent@example.org"))[-1].position
     with mounted(orders, allow_writes=True) as client:
         data = {"action": "not-performed", "reason": "ticket 12", "position": position}
         response = client.post('effect?key=["mail","sent@example.org"]', data=data)

@@ -12,7 +12,6 @@ from typing import Any
 import httpx
 
 import journal
-from journal.admin import Admin
 from tests.integration.ui.support import JARGON, mounted
 from tests.support.incident import Invoices
 from tests.support.operators import BY
@@ -135,16 +134,16 @@ def test_effect_that_is_running_or_has_succeeded_cannot_be_resent(tmp_path: Path
 
 def test_restore_is_reviewed_and_confirmed(invoices: Invoices, tmp_path: Path) -> None:
     invoices.submit("a", "b")
-    invoices.j.backup(tmp_path / "copy")
+    invoices.j.store.backup(tmp_path / "copy")
     with journal.open(tmp_path / "copy") as j, mounted(j, allow_writes=True) as client:
         assert "Review and confirm the restore" in client.get("").text
         form = Form(client, "restore")
         assert form.send(data=form.data | {"position": "an earlier restore"}).status_code == 409
         assert form.send(headers={"Origin": "https://evil.example"}).status_code == 403
-        assert Admin(j).status().restore_unconfirmed
+        assert j.admin.status().restore_unconfirmed
 
         assert "The restore was confirmed" in form.send().text
-        assert not Admin(j).status().needs_operator
+        assert not j.admin.status().needs_operator
 
 
 def test_logged_successes_are_passed_with_a_form(tmp_path: Path) -> None:
@@ -164,14 +163,14 @@ def test_logged_successes_are_passed_with_a_form(tmp_path: Path) -> None:
 
 def test_window_is_shown_and_found_results_are_accepted(tmp_path: Path) -> None:
     with journal.open(tmp_path / "live") as j:
-        j.backup(tmp_path / "copy")
+        j.store.backup(tmp_path / "copy")
     with journal.open(tmp_path / "copy", grace=0) as j, mounted(j, allow_writes=True) as client:
         j.confirm_restored(without_logs=True)
         for to in ("ann", "ben", "cat"):
             j.effect(("mail", to), run=lambda: "sent again", reconcile=partial(str, f"<b>{to}"))
         assert "looked up before it runs" in client.get("").text
 
-        first = Admin(j).attention()[0].record.key
+        first = j.admin.attention()[0].record.key
         one = Form(client, f"effect?key={json.dumps(first)}", action="as-found")
         assert "The found result was accepted" in one.send().text
         rest = Form(client, "effects", action="as-found")
@@ -191,4 +190,4 @@ def test_interrupted_direct_call_is_listed_and_resolved(tmp_path: Path) -> None:
             assert ("was interrupted" in page, JARGON.findall(page)) == (True, []), path
 
         Form(client, 'effect?key="mail"', action="accepted", result="null").send().raise_for_status()
-        assert not Admin(j).status().needs_operator
+        assert not j.admin.status().needs_operator

@@ -70,7 +70,7 @@ def rent_machine(j: Journal, clock: ManualClock) -> None:
     for _ in range(3):
         j.recover("provision", intents=provision, on_uncertain="continue")
         clock.advance(timedelta(days=16).total_seconds())
-        j.fire_timers()
+        j.admin.fire_timers()
     j.recover("provision", intents=provision, on_uncertain="continue")
 
 

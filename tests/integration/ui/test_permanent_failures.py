@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from journal.admin import Admin
 from tests.integration.ui.support import JARGON, mounted
 from tests.support.refusals import RefusedShop
 
@@ -41,7 +40,7 @@ def test_result_that_was_found_after_a_permanent_failure_is_accepted_alone(page:
 
         page.goto(f"{client.base_url}effects")
         expect(page.locator("td.cause")).to_contain_text('Found "charge-1" after a permanent failure')
-        (effect,) = Admin(shop.j).attention()
+        (effect,) = shop.j.admin.attention()
         expect(page.locator("td.cause small")).to_have_text(str(effect.record.error))
         expect(page.locator("td.cause small")).to_have_css("display", "block")
         expect(page.get_by_role("checkbox")).to_have_count(0)

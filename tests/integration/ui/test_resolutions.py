@@ -13,7 +13,6 @@ from starlette.testclient import TestClient
 
 import journal
 from journal import Accepted, Committed, Intent
-from journal.admin import Admin
 from journal.ui import create_app
 from tests.integration.ui.support import mounted
 from tests.support.cli import run
@@ -47,7 +46,7 @@ def location(request: pytest.FixtureRequest, tmp_path: Path) -> Path | str:
 
 def fail_payout(payouts: Payouts, state: str) -> Committed:
     """Leave Ann's payout in a state of `SENT_BY_CONSUMER`."""
-    admin = Admin(payouts.j)
+    admin = payouts.j.admin
     if state == "failed-retry":
         return payouts.fail_retries("ann")
     if state == "behind-failed-retry":
@@ -65,7 +64,7 @@ def fail_payout(payouts: Payouts, state: str) -> Committed:
     if state == "dismissed":
         admin.dismiss_event("payouts", event.position, **BY)
     if state == "gone":
-        payouts.j.compact("sales", event.position)
+        payouts.j.store.compact("sales", event.position)
     return event
 
 
@@ -112,9 +111,9 @@ def test_consumer_sends_what_the_label_says(location: Path | str, state: str, an
         payouts = Payouts(j)
         if "once the failed retry at position 1 has run" in promise:
             assert payouts.recover() == []
-            (failed,) = Admin(j).attention()
-            Admin(j).resolve(failed.record.key, Accepted(None), expected_position=failed.record.position, **BY)
-            Admin(j).dismiss_event("payouts", 1, **BY)
+            (failed,) = j.admin.attention()
+            j.admin.resolve(failed.record.key, Accepted(None), expected_position=failed.record.position, **BY)
+            j.admin.dismiss_event("payouts", 1, **BY)
         payouts.recover()
     assert payouts.done.count("pay ann") == ("will be sent" in promise) == (answer in SENT_BY_CONSUMER[state])
 
@@ -171,7 +170,7 @@ def provision(j: journal.Journal) -> int:
 def give_wrong_result(j: journal.Journal) -> None:
     j.append("orders", "ann", op_id="order")
     provision(j)
-    Admin(j).resolve("create", Accepted("vm-28"), **BY)
+    j.admin.resolve("create", Accepted("vm-28"), **BY)
     with pytest.raises(TypeError, match="must be a mapping"):
         provision(j)
 

@@ -16,7 +16,6 @@ from playwright.sync_api import Page, expect
 
 import journal
 from journal import Intent, Journal, NotPerformed, Retry
-from journal.admin import Admin
 from journal.values import Committed
 from tests.integration.ui.support import HOSTILE, mounted
 from tests.support.stubs import Clock
@@ -43,7 +42,7 @@ def test_pages_show_nothing_of_forgotten_events_and_streams(tmp_path: Path) -> N
         for name in ("order-deleted", "order-emptied"):
             j.save_cursor("mail", j.append(name, 1, op_id="old-id").position)
             clock.advance(2 * 10**9)
-            j.forget_events("order-", older_than=timedelta(seconds=1), with_streams=True)
+            j.store.forget_events("order-", older_than=timedelta(seconds=1), with_streams=True)
         paths = ("", "streams", "stream?name=order-emptied", "consumer?name=mail")
         text = "".join(client.get(path).raise_for_status().text for path in paths)
 
@@ -160,11 +159,11 @@ def test_removed_event_does_not_appear(j: Journal, removal: str) -> None:
     old = j.append("orders", "secret", op_id="old-id", actor="secret")
     j.run_effect(old.effect_key("secret"), lambda: None)
     if removal == "erase":
-        Admin(j).erase_stream("orders", actor="ana", reason="requested")
+        j.admin.erase_stream("orders", actor="ana", reason="requested")
     elif removal == "compact":
-        j.compact("orders", old.position)
+        j.store.compact("orders", old.position)
     else:
-        j.reset("orders")
+        j.store.reset("orders")
     j.append("orders", "fresh-payload", op_id="new")
     with mounted(j) as client:
         assert find_on_pages(client, "stream?name=orders", "secret|old-id|fresh-payload") == [["fresh-payload"]]
@@ -224,7 +223,7 @@ def test_reads_do_not_grow_with_streams_or_events(j: Journal, monkeypatch: pytes
                 event = j.append("orders", number, op_id=str(number))
                 j.run_effect(event.effect_key("mail"), lambda: None)
                 j.append(f"user-{number}", number, op_id="1")
-                j.reset(f"user-{number}")
+                j.store.reset(f"user-{number}")
             # More records follow than a stream's page searches for effects with business keys.
             j.append_all("views", [(f"{numbers[0]}-{view}", view) for view in range(11_000)])
             j.save_cursor("receipts", 0)
@@ -307,7 +306,7 @@ def test_paging_lists_each_parked_event_once(j: Journal, monkeypatch: pytest.Mon
     j.recover("mailer", intents=lambda _: [])
     for name in "abcde":
         event = j.append("orders", 1, op_id=f"order-{name}")
-        Admin(j).park_event("mailer", event.position, force=True, actor="ann", reason="obsolete")
+        j.admin.park_event("mailer", event.position, force=True, actor="ann", reason="obsolete")
     with mounted(j) as client:
         pages = find_on_pages(client, "consumer?name=mailer", r"id=order-(\w)")
     history = "edcba"  # Each page ends with the latest actions.

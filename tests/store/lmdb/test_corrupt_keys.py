@@ -22,7 +22,6 @@ import journal
 from journal._backends.lmdb import environment, reader
 from journal._backends.lmdb.format import HEADER_KEY, OWNERS, is_valid, log_key, with_checksum
 from journal._storage import CURSOR_ACTIONS, META
-from journal.admin import Admin
 from journal.errors import CorruptRecordError
 from tests.support.lmdb_files import flip, read_rows, write_rows
 from tests.support.stubs import Boom, RecordingLogger
@@ -179,7 +178,7 @@ def test_consumer_whose_pause_has_a_corrupt_key_sends_nothing(tmp_path: Path, st
         for number in range(cursors):
             j.save_cursor(f"cursor-{number}", 0)
         j.recover("mail", intents=mails, start="beginning")
-        Admin(j).pause("mail", actor="eve", reason="wrong template")
+        j.admin.pause("mail", actor="eve", reason="wrong template")
         j.append("orders", 1, op_id="1")
     rows = read_rows(tmp_path)
     # Owners have random IDs. Give the old one the highest, so that the next is inserted right beside the pause.

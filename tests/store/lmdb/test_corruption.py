@@ -112,7 +112,7 @@ def test_corrupt_edge_of_a_table_never_makes_an_effect_run_again(
                 assert j.effect(key, run=run, reconcile=raising(Boom())) == journal.Accepted("proof", "run")
         assert max(run.count for run in runs.values()) <= 1
         assert settled.count == 0
-        assert len(list(j.log())) >= 12
+        assert len(list(j.store.log())) >= 12
 
 
 @pytest.mark.parametrize("mask", [0x80, 0x40])

@@ -50,7 +50,7 @@ def test_written_rows_match_golden_rows(path: Path) -> None:
 
 def test_golden_journal_is_readable(golden: Path) -> None:
     with journal.open(golden, state=REDUCER) as j:
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []
         assert j.effect(TUPLE_KEY, run=unused(), request=REQUEST) == journal.Accepted({"id": "m-1"}, "run")
         assert {record.key: record.phase for record in j.effects()} == {
             LONG_KEY: "failed",
@@ -97,7 +97,7 @@ def test_effect_takes_at_most_450_bytes(path: Path) -> None:
         for count in (500, 2_000):
             for _ in range(count):
                 accept(j, generator.randbytes(20).hex(), "p" * 40)
-            sizes.append(j.stats().used_bytes)
+            sizes.append(j.store.stats().used_bytes)
     assert (sizes[1] - sizes[0]) / 2_000 <= 450
 
 

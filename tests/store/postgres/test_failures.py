@@ -61,7 +61,7 @@ def test_read_that_was_queued_during_an_outage_is_not_sent(postgres_url: str, mo
 def test_withdrawal_is_recorded_late_if_another_host_has_settled_the_intent(postgres_url: str, races: Races) -> None:
     def give_up() -> None:
         sql(postgres_url, "UPDATE header SET silent_after = '0'")
-        intent = other.history("b")[-1]
+        intent = other.store.history("b")[-1]
         other.resolve("b", Uncertain(), expected_position=intent.position, reason="its host is silent")
 
     async def main() -> None:
@@ -77,4 +77,4 @@ def test_withdrawal_is_recorded_late_if_another_host_has_settled_the_intent(post
         races.before(endings, "end_intent", give_up)
         run_async(main())
 
-        assert [event.phase for event in other.history("b")] == ["intent", "uncertain", "late"]
+        assert [event.phase for event in other.store.history("b")] == ["intent", "uncertain", "late"]

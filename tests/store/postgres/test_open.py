@@ -129,8 +129,8 @@ def test_roles_need_a_password_and_privileges(new_cluster: Callable[..., Cluster
     sql(admin, "CALL grant_access('service', 'writer')")
     with journal.open(url) as j:
         accept(j, "k")
-        j.vacuum()
-        assert (list(j.verify()), j.stats().effects) == ([], 1)
+        j.store.vacuum()
+        assert (list(j.store.verify()), j.store.stats().effects) == ([], 1)
         assert PASSWORD not in repr(j)
     for statement in ("DELETE FROM log", "BEGIN; LOCK writer_lock"):
         with pytest.raises(Exception, match="permission denied"):
@@ -154,7 +154,7 @@ def test_server_without_fsync_is_rejected_unless_that_is_unchecked(
 
     with journal.open(f"{url}?fsync=unchecked") as j:
         accept(j, "k")
-        j.backup(tmp_path / "backup")
+        j.store.backup(tmp_path / "backup")
     assert_rejected(url, JournalUnavailableError, "fsync=off")
 
     restored = f"{url}?schema=restored&fsync=unchecked"
@@ -191,15 +191,15 @@ def test_standby_is_read_only_until_promoted_and_then_restored(new_cluster: Call
 
     standby.promote()
     with journal.open(standby.url) as j, journal.open(standby.url + "?schema=other&failover=lossless") as lossless:
-        assert j.restored() is not None
-        assert lossless.restored() is None
+        assert j.admin.restored() is not None
+        assert lossless.admin.restored() is None
 
 
 @pytest.mark.slow
 def test_simultaneous_first_opens_create_one_journal(postgres_url: str) -> None:
     def open_one(_: int) -> tuple[str, object]:
         with journal.open(postgres_url) as j:
-            return j.journal_id, j.restored()
+            return j.journal_id, j.admin.restored()
 
     with ThreadPoolExecutor(4) as pool:
         ((_, restored),) = set(pool.map(open_one, range(4)))

@@ -30,7 +30,6 @@ from journal._storage import (
     scan_all,
 )
 from journal._support import processes
-from journal.admin import Admin
 from journal.errors import JournalUnavailableError
 from tests.store.postgres.statements import Network, commit, network, step
 from tests.support.journals import accept, leave_open, phases, sum_reducer
@@ -162,7 +161,7 @@ def test_witness_inside_a_pruned_run_is_not_lost_history(open_journal: Open, pos
     commit(j, Write(rows=rows, rewrites=[(position, PrunedRecord(position, 1)) for position in range(1, 5)]))
 
     assert sql(postgres_url, "SELECT position FROM log ORDER BY 1") == [(4,), (5,)]
-    assert (reader.head(), idle.head(), idle.restored()) == (5, 5, None)
+    assert (reader.head(), idle.head(), idle.admin.restored()) == (5, 5, None)
     assert type(commit(idle, step("6"))[0]) is Receipt
 
 
@@ -306,16 +305,16 @@ def test_owner_is_alive_then_silent_then_retired(open_journal: Open, postgres_ur
         return "first"
 
     assert j.effect("k", run=run) == Accepted("second", "run")
-    late = j.history("k")[-1]
+    late = j.store.history("k")[-1]
     assert (late.phase, late.reason, late.proof, late.attempt) == ("late", "accepted", "first", 1)
-    assert (j.get_effect("k").proof, list(j.verify())) == ("second", [])
+    assert (j.get_effect("k").proof, list(j.store.verify())) == ("second", [])
     assert [owner.status for owner in other._store.list_owners()] == ["ended", "silent"]
     with pytest.raises(journal.errors.JournalClosedError, match="retired"):
         j.effect("new", run=unused())
 
-    assert Admin(other).acknowledge("k", actor="ann", reason="refunded")
-    other.prune_effects(settled_before=2**62)
-    assert ({entry.kind for entry in other.log()}, list(other.verify())) == ({"pruned"}, [])
+    assert other.admin.acknowledge("k", actor="ann", reason="refunded")
+    other.store.prune_effects(settled_before=2**62)
+    assert ({entry.kind for entry in other.store.log()}, list(other.store.verify())) == ({"pruned"}, [])
 
 
 @pytest.mark.parametrize("outage", ["noticed", "unnoticed"])
@@ -380,7 +379,9 @@ def test_lost_intent_is_written_again_with_its_success(open_journal: Open, postg
 
     assert j.effect("k", run=lambda: sql(postgres_url, "TRUNCATE log, map")) == Accepted([], "run")
     assert (
-        [entry.fields["phase"] for entry in j.log() if entry.kind != "gap"] == phases(j, "k") == ["intent", "accepted"]
+        [entry.fields["phase"] for entry in j.store.log() if entry.kind != "gap"]
+        == phases(j, "k")
+        == ["intent", "accepted"]
     )
 
 
@@ -453,7 +454,7 @@ def test_verify_finds_a_change(
 
     sql(postgres_url, change)
 
-    assert [(finding.table, finding.position) for finding in j.verify()] == [(table, position)]
+    assert [(finding.table, finding.position) for finding in j.store.verify()] == [(table, position)]
 
 
 def test_views_match_the_api(open_journal: Open, postgres_url: str) -> None:
@@ -466,7 +467,7 @@ def test_views_match_the_api(open_journal: Open, postgres_url: str) -> None:
     assert operations == [(1, "s\\000", 1, 1, "é" * 200, "ann", payload)]
     for view, count, items in (
         ("effects", "attempts", [j.get_effect(("k", 1)), j.get_effect("open")]),
-        ("effect_events", "attempt", j.history(("k", 1)) + j.history("open")),
+        ("effect_events", "attempt", j.store.history(("k", 1)) + j.store.history("open")),
     ):
         names = ["position", "phase", count, "guarantee", "via", "proof", "reason", "error", "owner"]
         expected = [tuple(getattr(item, name) for name in names) for item in items]

@@ -19,7 +19,6 @@ from journal._format.records import FAILED, INTENT
 from journal._log.cursors import cursor_key
 from journal._runtime.handle import import_postgres
 from journal._storage import CURSORS, EPOCHS, HELD, OUTBOX, RESTORED_KEY, STREAMS, prefix_end
-from journal.admin import Admin
 from journal.errors import JournalError
 from tests.support.operators import BY
 from tests.support.postgres import connect
@@ -189,18 +188,18 @@ class History:
     def reset(self) -> None:
         self.take(partial(self.j.append, "ann", "paid", op_id=self.new_id()))
         self.catch_up()
-        self.take(partial(self.j.reset, "ann"))
+        self.take(partial(self.j.store.reset, "ann"))
         self.j.append("ann", "paid", op_id=self.new_id())
 
     def compact(self) -> None:
         event = self.j.append("eve", "paid", op_id=self.new_id())
-        self.take(partial(self.j.compact, "eve", event.position, past_cursors=NAMES))
+        self.take(partial(self.j.store.compact, "eve", event.position, past_cursors=NAMES))
 
     def erase(self) -> None:
         stream = self.new_id()
         self.take(partial(self.j.append, stream, "secret", op_id="1"))
         self.catch_up()
-        self.take(partial(Admin(self.j).erase_stream, stream, **BY))
+        self.take(partial(self.j.admin.erase_stream, stream, **BY))
 
     def enqueue_and_drain(self) -> None:
         with connect(self.url) as connection:

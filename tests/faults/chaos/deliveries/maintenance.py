@@ -24,7 +24,7 @@ def work_and_replace(workspace: Workspace) -> None:
         for number in range(3):
             threading.Thread(target=work, args=(number,), daemon=True).start()
         for count in itertools.count():
-            (j.vacuum if count % 2 else j.reindex)()
+            (j.store.vacuum if count % 2 else j.store.reindex)()
             send_to_parent("replaced")
 
 

@@ -44,20 +44,20 @@ def prune(workspace: Workspace) -> None:
     """Prune in a loop. One dedicated key is pruned first, so that every run prunes something."""
     with journal.open(workspace.path) as j:
         settle(j, workspace, KEYS)
-        j.prune_effects(settled_before=time.time_ns())
+        j.store.prune_effects(settled_before=time.time_ns())
         send_to_parent("ready")
         while True:
-            j.prune_effects(settled_before=time.time_ns(), keep=lambda record: record.position % 3 == 0)
+            j.store.prune_effects(settled_before=time.time_ns(), keep=lambda record: record.position % 3 == 0)
 
 
 def check(workspace: Workspace) -> list[bool]:
     """Call every key again and check the delivery counts. Return whether each key was pruned."""
     with journal.open(workspace.path) as j:
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []
         operations = {committed.op_id: committed.position for committed in j.read()}
         for acknowledged in workspace.acknowledged("append"):
             assert operations[acknowledged.name] == acknowledged.value
-        head, stats = j.head(), j.stats()
+        head, stats = j.head(), j.store.stats()
         pruned = [settle(j, workspace, number) for number in range(KEYS + 1)]
         assert sum(pruned) == stats.pruned
         provider = workspace.provider("queryable")
@@ -70,7 +70,7 @@ def check(workspace: Workspace) -> list[bool]:
                 assert record is not None
                 assert deliveries == (record.phase == "accepted"), number
         assert j.head() >= head
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []
         return pruned
 
 

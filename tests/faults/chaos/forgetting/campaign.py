@@ -75,9 +75,9 @@ def finish(j: Journal, evidence: Evidence, provider: Provider) -> None:
     checks.check_journal(j, events)
 
     def forget_all_orders() -> bool:
-        j.forget_events(ORDERS, older_than=PERIOD, past_failures=True)
-        j.forget_events(ORDER_PREFIX, older_than=PERIOD, with_streams=True, past_failures=True)
-        orders = list(j.read(ORDERS, after=j.floor(ORDERS)))
+        j.store.forget_events(ORDERS, older_than=PERIOD, past_failures=True)
+        j.store.forget_events(ORDER_PREFIX, older_than=PERIOD, with_streams=True, past_failures=True)
+        orders = list(j.read(ORDERS, after=j.store.floor(ORDERS)))
         return not orders and set(j.streams()) <= set(LONG_STREAMS)
 
     wait_until(forget_all_orders)

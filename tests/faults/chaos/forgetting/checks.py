@@ -47,11 +47,11 @@ def check_journal(j: Journal, events: list[Event]) -> None:
         stored = [event for event in events if event.stream == stream]
         sequences = [event.sequence for event in stored]
         assert sequences == list(range(1, j.sequence(stream) + 1)), f"lost or reused sequence in {stream!r}"
-        floor = j.floor(stream)
+        floor = j.store.floor(stream)
         readable = [Event.of(event) for event in j.read(stream, after=floor)]
         assert readable == [event for event in stored if event.position > floor], f"lost event in {stream!r}"
-    assert j.floor(KEPT_ACCOUNT) == 0, "an event that a reducer needs was forgotten"
+    assert j.store.floor(KEPT_ACCOUNT) == 0, "an event that a reducer needs was forgotten"
     check_state(j, KEPT_ACCOUNT)
     check_state(j, COMPACTED_ACCOUNT)
-    problems = list(j.verify(deep=True))
+    problems = list(j.store.verify(deep=True))
     assert not problems, problems

@@ -12,7 +12,6 @@ from unittest import mock
 
 import journal
 from journal import Committed, Intent, Journal, Reducer, Retry
-from journal.admin import Admin
 from journal.errors import CommitFailedError, CompactedCursorError, InvalidCompactionError, JournalUnavailableError
 from tests.faults.chaos.forgetting.bugs import BUGS
 from tests.faults.chaos.forgetting.evidence import Event, Evidence, Read, request_key
@@ -99,7 +98,7 @@ class Service:
                 j.recover("payments", intents=intents)
             else:
                 # The other cursor's open effects are no orphans.
-                j.recover(j.floor(ORDERS), stream=ORDERS, intents=intents, on_orphaned="ignore")
+                j.recover(j.store.floor(ORDERS), stream=ORDERS, intents=intents, on_orphaned="ignore")
         except CompactedCursorError:
             self._evidence.counters.add("overtaken recoveries", len(stalled_at))
 
@@ -108,7 +107,7 @@ class Service:
         j = self._journal
         stream = random.choice([ORDERS, ORDERS, None])
         stalls = random.choice([True, True, False])
-        after = int(j.floor(stream))
+        after = int(j.store.floor(stream))
         head = int(j.head())
         positions: list[int] = []
         try:
@@ -129,12 +128,12 @@ class Service:
     def rewind(self) -> None:
         """Move a cursor back to the floor, and so before the events that are about to be forgotten."""
         j = self._journal
-        earlier_floor = j.floor()
-        while j.floor() == earlier_floor:  # Constant rewinds would hold every event.
+        earlier_floor = j.store.floor()
+        while j.store.floor() == earlier_floor:  # Constant rewinds would hold every event.
             time.sleep(POLL_SECONDS)
         time.sleep(random.uniform(0, PERIOD.total_seconds()))
         name = random.choice(list(ACTIONS))
-        floor = j.floor()
+        floor = j.store.floor()
         cursor = j.cursor(name)
         assert floor <= cursor, f"the floor {floor} has passed cursor {name!r} at {cursor}"
         if floor == cursor:
@@ -143,7 +142,7 @@ class Service:
             if random.choice([True, False]):
                 j.save_cursor(name, floor)
             else:
-                Admin(j).move_cursor(name, floor, actor="operator", reason="replay", force=True)
+                j.admin.move_cursor(name, floor, actor="operator", reason="replay", force=True)
             self._evidence.counters.add("rewinds")
 
     def compact(self) -> None:
@@ -151,9 +150,9 @@ class Service:
         j = self._journal
         check_state(j, KEPT_ACCOUNT)
         check_state(j, COMPACTED_ACCOUNT)
-        for event in j.read(COMPACTED_ACCOUNT, after=j.floor(COMPACTED_ACCOUNT), before=j.floor(ORDERS)):
+        for event in j.read(COMPACTED_ACCOUNT, after=j.store.floor(COMPACTED_ACCOUNT), before=j.store.floor(ORDERS)):
             with contextlib.suppress(InvalidCompactionError):
-                j.compact(COMPACTED_ACCOUNT, event.position)
+                j.store.compact(COMPACTED_ACCOUNT, event.position)
                 self._evidence.counters.add("compactions")
 
     def forget(self) -> None:
@@ -161,7 +160,7 @@ class Service:
         past_failures = random.choice([True, False])
         prefix = random.choice(["", ORDER_PREFIX])
         # A long stream must stay even if it is empty, or its sequence would start again.
-        result = self._journal.forget_events(
+        result = self._journal.store.forget_events(
             prefix, older_than=PERIOD, with_streams=prefix == ORDER_PREFIX, past_failures=past_failures
         )
         self._evidence.counters.add("forgotten events", result.events)
@@ -202,7 +201,7 @@ class Service:
     def _stall_until_forgotten(self, position: int) -> None:
         """Stop waiting after a while, because the caller may itself be holding the event."""
         deadline = time.monotonic() + STALL_SECONDS
-        while self._journal.floor(ORDERS) < position and time.monotonic() < deadline:
+        while self._journal.store.floor(ORDERS) < position and time.monotonic() < deadline:
             time.sleep(POLL_SECONDS)
 
 

@@ -44,7 +44,7 @@ def check_end(site: MirrorSite, provider: Provider) -> None:
             assert event.data == expected.pop(event.op_id, None), f"changed or repeated event: {event.op_id}"
         assert not expected, f"lost events: {sorted(expected)}"
         assert list(j.unfinished()) == []
-        assert list(j.verify(deep=True)) == []
+        assert list(j.store.verify(deep=True)) == []
     for command in (["status", site.journal], ["store", "verify", site.mirror]):
         result = cli.run(*command)
         assert result.exit_code == 0, result.output

@@ -13,6 +13,7 @@ from journal._effects import lookups, outcomes
 from journal._log.tags.reading import TagSelection
 from journal._storage import Row
 from journal.contrib._read_models.tables import _SAVE, Tables
+from journal.store import StoreAdmin
 from tests.faults.chaos.shop import bank, ledger
 from tests.faults.simulation.bugs import CONSUMER_BUGS, Bug
 from tests.faults.simulation.shop.bugs import SHOP_BUGS
@@ -64,7 +65,7 @@ def _overriding(**overrides: Any) -> Any:
 LONG_BUGS: Final = {
     "concurrency keeps no order": Bug(Journal, "recover", _overriding(concurrency=8, ordered_by=None), "sent ahead"),
     "permanent failure is forgotten": Bug(
-        Journal,
+        StoreAdmin,
         "forget_events",
         _overriding(past_failures=True, older_than=timedelta(seconds=0.001)),
         "forgotten before it was delivered",

@@ -16,7 +16,6 @@ from typing import Any, Final, Self
 
 import journal
 from journal import Committed
-from journal.admin import Admin
 from tests.faults.chaos.faults import LOSSY, LOST_JOURNAL, Server, Worker
 from tests.faults.chaos.shop import endpoints, ledger, read_models, rentals, service, shop
 from tests.faults.chaos.shop.bugs import BUGS
@@ -54,7 +53,7 @@ def run(supervisor: Supervisor, *, seconds: float, load: float = LOAD) -> Summar
             if missing := [case for case, count in counts.items() if count == 0]:
                 violations.append(f"{topic}: {missing} did not occur. Run for longer.")
         if supervisor.server is not None:
-            campaign.client.journal.backup(supervisor.directory / "journal")
+            campaign.client.journal.store.backup(supervisor.directory / "journal")
         summary = campaign.summary()
     assert not violations, "\n".join([*violations, f"summary: {summary}"])
     return summary
@@ -228,7 +227,7 @@ class Campaign:
             lambda: read_models.built_release(self._site.directory) == current_release(self._faults), is_expensive=True
         )
         self._wait_for_cursors()
-        _wait_for_zero(lambda: len(patiently(Admin(self.client.journal).outbox)))
+        _wait_for_zero(lambda: len(patiently(self.client.journal.admin.outbox)))
         for worker in self.workers:
             worker.terminate()
         return self.violations(is_final=True) + self._final_violations()
@@ -283,11 +282,11 @@ class Campaign:
             if behind:
                 found.append(f"cursor {name!r} is {behind} events before the end")
         found += [f"a timer is left: {timer}" for timer in j.timers()]
-        found += [f"an entry is left in the outbox: {entry}" for entry in Admin(j).outbox()]
-        found += [f"verify found {finding}" for finding in j.verify(deep=True)]
+        found += [f"an entry is left in the outbox: {entry}" for entry in j.admin.outbox()]
+        found += [f"verify found {finding}" for finding in j.store.verify(deep=True)]
         if self._site.mirror:
             found += [f"verify found {finding} in the mirror" for finding in journal.verify(self._site.mirror)]
-        if self._supervisor.is_lossless and j.restored() is not None:
+        if self._supervisor.is_lossless and j.admin.restored() is not None:
             found.append("the journal counts as restored, but no history was lost")
         for event in self._logged():
             if event["event"] in ("call_failed", "consumer_ended"):

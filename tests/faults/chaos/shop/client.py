@@ -422,6 +422,6 @@ class Client:
 
     def confirm_restore(self) -> None:
         patiently(partial(self.journal.confirm_restored, without_logs=True, trust_lookups=True))
-        assert (restored := patiently(self.journal.restored))
+        assert (restored := patiently(self.journal.admin.restored))
         assert restored.confirmed_at
         self._rebuild()  # The read models may have events that were lost.

@@ -82,7 +82,7 @@ class Ledger:
     def _take_turn(self, runner: asyncio.Runner) -> None:
         self._make_call(runner)
         if self._site.is_long and random.random() < FORGETTING_SHARE:
-            self._journal.forget_events(notices.PREFIX, older_than=notices.PERIOD, past_read_models=True)
+            self._journal.store.forget_events(notices.PREFIX, older_than=notices.PERIOD, past_read_models=True)
 
     def _make_call(self, runner: asyncio.Runner) -> None:
         api = random.choice(APIS)

@@ -9,7 +9,6 @@ from datetime import timedelta
 from typing import Final, NamedTuple
 
 from journal import Committed, Journal, Key, NotPerformed
-from journal.admin import Admin
 from journal.errors import CompactedCursorError, SequenceConflictError
 from tests.faults.chaos.provider import Entry, Provider
 from tests.faults.chaos.shop.conditions import CONCURRENT_CONSUMER
@@ -95,7 +94,7 @@ class Notices:
 
     def resend(self, journal: Journal) -> None:
         """Resend each declined notice, and retry each resend that has failed."""
-        admin = Admin(journal)
+        admin = journal.admin
         for record in list(journal.effects(phase="failed")):
             match record.key, record.reason:
                 case (stream, _, str(key), _), "permanent" if stream in STREAMS:
@@ -163,7 +162,7 @@ class Notices:
         """Check that the journal has exactly the events and effects of the other notices."""
         for stream in STREAMS:
             kept = {notice.key for notice in self.stored if notice.stream == stream and notice not in forgotten}
-            events = {event.op_id for event in journal.read(stream, after=journal.floor(stream))}
+            events = {event.op_id for event in journal.read(stream, after=journal.store.floor(stream))}
             effects = {record.key[2] for record in journal.effects(prefix=(stream,))}
             if events != kept or effects != kept:
                 yield f"{stream} has the events {events} and the effects {effects} instead of {kept}"
@@ -204,5 +203,5 @@ class Notices:
         return [entry for entry in self._provider.entries if entry.request.action == NOTIFY]
 
     def _forgotten(self, journal: Journal) -> set[Notice]:
-        floors = {stream: journal.floor(stream) for stream in STREAMS}
+        floors = {stream: journal.store.floor(stream) for stream in STREAMS}
         return {notice for notice in self.stored if notice.position <= floors[notice.stream]}

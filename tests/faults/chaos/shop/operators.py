@@ -7,7 +7,6 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from journal import Accepted, Journal, NotPerformed
-from journal.admin import Admin
 from journal.errors import EffectConflictError, EffectInFlightError
 from journal.values import EffectRecord
 from tests.faults.chaos.faults import Fault, Faults
@@ -48,14 +47,14 @@ class Operator:
         return bool(self.pauses) and self.pauses[-1].ended_at == math.inf
 
     def pause(self, journal: Journal) -> None:
-        Admin(journal).pause(shop.CURSOR, actor=ACTOR, reason="an incident")
+        journal.admin.pause(shop.CURSOR, actor=ACTOR, reason="an incident")
         if not self.has_paused:
             self.pauses.append(Fault("pause", None, time.time()))
 
     def resume(self, journal: Journal) -> None:
         if self.has_paused:
             self.pauses[-1].ended_at = time.time()
-        Admin(journal).resume(shop.CURSOR, actor=ACTOR, reason="it is over")
+        journal.admin.resume(shop.CURSOR, actor=ACTOR, reason="it is over")
 
     def resolve_uncertain(self, journal: Journal) -> None:
         for record in list(journal.effects(phase="uncertain")):
@@ -68,12 +67,12 @@ class Operator:
         now = time.time()
         attempts = self._provider.attempts(key)
         receipts = [entry.receipt for entry in attempts if entry.receipt]
-        resolve = partial(Admin(journal).resolve, record.key, actor=ACTOR, expected_position=record.position)
+        resolve = partial(journal.admin.resolve, record.key, actor=ACTOR, expected_position=record.position)
 
         if receipts and any(entry.outcome == "declined" for entry in attempts):
             resolve("as-found", reason="the provider declined the repeat of a request that it had carried out")
         elif key.endswith(shop.MAIL):
-            *_, intent = (event for event in journal.history(key) if event.phase == "intent")
+            *_, intent = (event for event in journal.store.history(key) if event.phase == "intent")
             pids = dict(read_lines(self._site.directory / "owners.jsonl"))
             mail = UncertainMail(key, pids[intent.owner], intent.at / 1e9, record.last_at / 1e9)
             self.uncertain_mails.add(mail)

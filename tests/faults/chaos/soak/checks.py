@@ -44,9 +44,9 @@ def inspect_journal(site: SoakSite) -> FinalState:
             head=int(j.head()),
             operations=list(j.read()),
             records=records,
-            events=[event for record in records.values() for event in j.history(record.key)],
-            findings=[repr(finding) for finding in j.verify()],
-            file_bytes=j.stats().file_bytes,
+            events=[event for record in records.values() for event in j.store.history(record.key)],
+            findings=[repr(finding) for finding in j.store.verify()],
+            file_bytes=j.store.stats().file_bytes,
             live_bytes=compacted_bytes(j, site.directory / "compacted"),
         )
 

@@ -8,7 +8,7 @@ from tests.faults.chaos.webhooks.service import CURSOR, Webhook, requests_of
 
 def check_not_interrupted(j: Journal, requests: set[str]) -> None:
     for request in requests:
-        endings = [(each.phase, each.via) for each in j.history(request) if each.phase != "intent"]
+        endings = [(each.phase, each.via) for each in j.store.history(request) if each.phase != "intent"]
         assert endings == [("accepted", "run")], f"{request} was interrupted: {endings}"
 
 
@@ -20,5 +20,5 @@ def check_end(location: str, provider: Provider, webhooks: list[Webhook]) -> Non
         assert {event.op_id: event.data for event in events} == by_id
         expected = [request for event in events for request in requests_of(event.data)]
         assert provider.delivered() == expected, "a request was repeated, lost or out of order"
-        assert list(j.verify(deep=True)) == []
+        assert list(j.store.verify(deep=True)) == []
         assert j.cursor(CURSOR) >= events[-1].position

@@ -28,7 +28,7 @@ def renew_despite_full_disk(club: Club, location: str | Path, disk: Path, moment
             with pytest.raises(JournalFullError):
                 j.execute(join, "dan", key="join-dan")
             with pytest.raises(JournalFullError):
-                j.fire_timers()
+                j.admin.fire_timers()
             assert j.timers() == timers  # An outage doesn't mark them as failing.
             assert (history(j, "bob"), history(j, "dan")) == (["joined"], [])
         else:

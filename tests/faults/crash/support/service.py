@@ -108,7 +108,7 @@ def observe(workspace: Workspace, key: Key) -> None:
     """Record the committed state of an effect. Runs in a separate process."""
     with workspace.open(readonly=True, create=False) as j:
         record = j.get_effect(key)
-        events = j.history(key)
+        events = j.store.history(key)
     workspace.record_observation(
         Observation(
             key=key_text(key),

@@ -79,7 +79,7 @@ def read_state(j: journal.Journal, workspace: Workspace) -> State:
     pruned: list[str] = []
     for key in sorted(known, key=key_text):
         try:
-            events = j.history(key)
+            events = j.store.history(key)
         except journal.errors.EffectPrunedError:
             pruned.append(key_text(key))
         else:
@@ -91,15 +91,15 @@ def read_state(j: journal.Journal, workspace: Workspace) -> State:
     }
     return State(
         head=int(j.head()),
-        record_count=j.stats().records - sum(entry.kind == "gap" for entry in j.log()),
+        record_count=j.store.stats().records - sum(entry.kind == "gap" for entry in j.store.log()),
         operations=operations,
         records={key_text(key): record for key, record in records.items()},
         histories=histories,
         unfinished=[key_text(record.key) for record in j.unfinished()],
-        steps=j.stats().steps,
+        steps=j.store.stats().steps,
         cursor=int(j.cursor(CURSOR)),
         sent=sent,
-        findings=[repr(finding) for finding in j.verify()],
+        findings=[repr(finding) for finding in j.store.verify()],
         pruned=pruned,
     )
 

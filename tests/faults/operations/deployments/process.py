@@ -12,7 +12,6 @@ from multiprocessing.connection import Connection
 from typing import Any
 
 from journal import Journal
-from journal.admin import Admin
 from journal.errors import JournalError
 from tests.support.stubs import RecordingLogger
 from tests.support.threads import wait_until
@@ -70,7 +69,7 @@ class Release:
 
     def check(self) -> list[str]:
         with self.shop.open_journal(readonly=True, logger=self._logger) as j:
-            return [finding.problem for finding in j.verify(deep=True)]
+            return [finding.problem for finding in j.store.verify(deep=True)]
 
     def open(self) -> str | None:
         """Open the journal, and return the reason if the release is refused."""
@@ -113,7 +112,7 @@ class Release:
             is_blocked = any(self._logger.named(name) for name in READ_MODEL_STOPS)
             return is_blocked or j.cursor("sales") >= last_event
 
-        last_event = max(entry.position for entry in j.log() if entry.kind == "operation")
+        last_event = max(entry.position for entry in j.store.log() if entry.kind == "operation")
         with self.shop.sales.running(j):
             wait_until(has_ended)
         if self._logger.named("read_model_superseded"):
@@ -134,5 +133,5 @@ class Release:
 
     def alarms(self) -> list[str]:
         """Return the problems that an operator can see."""
-        cursors = Admin(self._journal).status().cursors
+        cursors = self._journal.admin.status().cursors
         return self._alarms + [cursor.error for cursor in cursors if cursor.error]

@@ -5,7 +5,7 @@ from random import Random
 from typing import Any
 
 from journal import Accepted, Journal, NotPerformed
-from journal.admin import Admin, CursorStatus
+from journal.admin import CursorStatus
 from journal.errors import EffectConflictError, EffectInFlightError, InvalidCompactionError
 from journal.values import EffectRecord
 from tests.faults.operations.repairs.model import Event, Kind, Model
@@ -23,7 +23,7 @@ class Operator:
 
     def __init__(self, j: Journal, model: Model, random: Random) -> None:
         self._journal = j
-        self._admin = Admin(j)
+        self._admin = j.admin
         self._model = model
         self._random = random
 
@@ -117,7 +117,7 @@ class Operator:
         passed = [position for position in self._model.events if position <= cursor]
         listed = self._listed()
         last = self._choose(listed + passed[-3:])
-        self._journal.compact(last.stream, last.position)
+        self._journal.store.compact(last.stream, last.position)
         for event in self._model.events_through(last.stream, last.position):
             if event.is_declined and event.position not in listed:
                 event.is_excused = True

@@ -72,14 +72,14 @@ class Drill:
         is_settled = any(self._serve(direct_calls, has_operator=True) == 0 for _ in range(ROUNDS_MAX))
         with journal.open(self.location) as j:
             assert is_settled, [record for record in j.effects() if record.phase != "accepted"]
-            assert list(j.verify()) == []
+            assert list(j.store.verify()) == []
         assert checklist.read_losses(self.location) == []
         return self._result()
 
     def back_up(self) -> None:
         self._backups += 1
         with journal.open(self.location) as j:
-            j.backup(self.directory / f"backup-{self._backups}")
+            j.store.backup(self.directory / f"backup-{self._backups}")
 
     def restore(self) -> None:
         self.location = self._new_location()

@@ -12,7 +12,6 @@ from typing import Any
 
 import journal
 from journal import Accepted, Committed, Intent, NotPerformed, Retry, Transaction
-from journal.admin import Admin
 from journal.errors import (
     EffectFailedError,
     EffectInFlightError,
@@ -63,7 +62,7 @@ class Service:
         self.j = journal.open(location, events=Queued | Placed, grace=0)
 
     def is_unconfirmed(self) -> bool:
-        restored = self.j.restored()
+        restored = self.j.admin.restored()
         return restored is not None and not restored.confirmed_at
 
     def request(self, order: Order) -> None:
@@ -160,7 +159,7 @@ class Service:
 
     def _resolve(self, record: EffectRecord, outcome: Accepted[str] | NotPerformed) -> None:
         resolve = partial(
-            Admin(self.j).resolve,
+            self.j.admin.resolve,
             record.key,
             outcome,
             expected_position=record.position,
@@ -209,7 +208,7 @@ def serve(location: str, directory: Path, orders: list[Order], *, has_operator: 
         service.recover("recover")
         if not has_workers:
             service.fulfil()
-        if Admin(service.j).status().held_streams:  # Waiting for the consumer could take until the release.
+        if service.j.admin.status().held_streams:  # Waiting for the consumer could take until the release.
             if not has_workers:
                 service.recover("consume", from_cursor="orders", start="beginning")
         elif not is_unconfirmed:

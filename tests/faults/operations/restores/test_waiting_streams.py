@@ -25,7 +25,7 @@ def test_restored_consumer_reads_only_the_waiting_events_and_repeats_none(
     with open_with("sync", new_journal_location()) as j, payments.consumer(j, intents=intents):
         last = append(j, "ann/charge", "ann/refund", "ann/mail", "bob/charge")
         j.wait_for_cursor(NAME, last, timeout=TIMEOUT_SECONDS, only=True)
-        j.backup(tmp_path / "backup")
+        j.store.backup(tmp_path / "backup")
         frozen.remove("ann/charge")
         payments.wait_for("ann/refund")
 
@@ -34,7 +34,7 @@ def test_restored_consumer_reads_only_the_waiting_events_and_repeats_none(
     with open_with("sync", location) as j, payments.consumer(j, concurrency=concurrency):
         j.confirm_restored(without_logs=True, trust_lookups=True)
         wait_for_cursor(j, append(j, "bob/refund"))
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []
 
     assert "bob/charge" not in payments.read
     assert [name for name in payments.sent() if name.startswith("ann")] == ["ann/charge", "ann/refund", "ann/mail"]

@@ -45,7 +45,7 @@ def serve(root: Path, emit: Callable[..., None], *, can_reopen: bool) -> None:
             vars(lmdb)["open"] = _fail
         _append(j, "first", emit)
         try:
-            j.vacuum()
+            j.store.vacuum()
         except (journal.JournalError, OSError) as error:
             emit("rejected", type(error).__name__)
         _append(j, "second", emit)

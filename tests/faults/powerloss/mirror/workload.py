@@ -88,14 +88,14 @@ def work(root: Path, seed: int, emit: Callable[..., None]) -> None:
         service(j).transfer("rent")
         service(j).pay(KEYS[0])
         service(j).recover()
-        j.compact(STREAM, rng.randint(1, j.cursor("recovered")))
+        j.store.compact(STREAM, rng.randint(1, j.cursor("recovered")))
 
         emit("phase", "switch")
         switch_files(j)
         switch_files(j)  # This overwrites the frames of the first file.
 
         emit("phase", "vacuum")
-        j.vacuum()
+        j.store.vacuum()
         order(j)
 
         emit("phase", "switch")

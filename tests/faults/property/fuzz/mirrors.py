@@ -252,5 +252,5 @@ def _restore(live: Path, name: str, *, lossless: bool) -> str:
 
 def _events(path: Path) -> list[str]:
     with journal.open(path, readonly=True) as j:
-        assert list(j.verify()) == []
+        assert list(j.store.verify()) == []
         return [event.data for event in j.read("orders")]

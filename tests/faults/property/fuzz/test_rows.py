@@ -40,18 +40,18 @@ def apply(content: bytes, change: Change) -> bytes:
 
 def queries(j: Journal) -> Iterator[Callable[[], object]]:
     """Yield calls that together read every table of the golden journal."""
-    yield from (j.head, j.streams, j.floor, j.restored, j.effects, j.unfinished, j.log)
+    yield from (j.head, j.streams, j.store.floor, j.admin.restored, j.effects, j.unfinished, j.store.log)
     yield partial(j.cursor, "reader")
     yield partial(j.read, after=1)
     yield partial(j.step, "step", unused())
     for stream in ("compacted", "orders", "reset-é"):
-        yield from (partial(method, stream) for method in (j.floor, j.epoch, j.sequence))
+        yield from (partial(method, stream) for method in (j.store.floor, j.store.epoch, j.sequence))
         yield partial(j.read, stream, after=1)
         yield partial(read_snapshot, j._store, stream, FIRST_EPOCH)
         yield partial(j._store.last_operation, stream, 2**40)
         yield partial(j._store.get, [identity_key(stream, 1, "1")])
     for key in ("pruned", "open", "uncertain", "cleared", LONG_KEY, TUPLE_KEY):
-        yield from (partial(j.get_effect, key), partial(j.history, key))
+        yield from (partial(j.get_effect, key), partial(j.store.history, key))
     yield from (partial(j._store.owner_status, int.from_bytes(row[1:])) for row in ROWS if row.startswith(OWNERS))
 
 
@@ -85,4 +85,4 @@ def test_invalid_row_raises_only_journal_errors_and_fails_verification(key: byte
                 except JournalError as error:
                     errors.append(error)
 
-            assert list(j.verify()) or not errors, errors
+            assert list(j.store.verify()) or not errors, errors

@@ -85,7 +85,7 @@ class Campaign:
             (last,) = log.writes[LAST_WRITE_ID]
             stored = [event for event in log.events[role.follows] if event.position <= last.position]
             assert self._followed(role) == stored, f"the follower {role.name!r} missed or repeated an event"
-        assert list(self._journal.verify(deep=True)) == []
+        assert list(self._journal.store.verify(deep=True)) == []
 
     def _start_clients(self, bug: Bug | None) -> None:
         """Start the missing clients. A follower continues after the last event that its predecessor recorded."""

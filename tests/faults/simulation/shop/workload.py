@@ -22,7 +22,6 @@ from journal._log.cursors import read_cursor
 from journal._restore import lost_work
 from journal._storage import LOG_SECRET_KEY, Pending, Receipt, Row, Write, encode
 from journal._timers.firing import _OutdatedError
-from journal.admin import Admin
 from journal.errors import EffectConflictError, InvalidOperationError
 from journal.values.admin import Released
 from tests.faults.simulation.consumers import ATTENDANCE_STEPS, RETRIES, UNBLOCKING_STEPS_MAX
@@ -327,7 +326,7 @@ class ShopSimulation(Simulation):
         return not all(process.is_closing for process in self.processes)
 
     def _fire_timers(self) -> None:
-        self.start("fire_timers", methodcaller("fire_timers"))
+        self.start("fire_timers", lambda j: j.admin.fire_timers(), is_sync=True)
 
     def _declare_cron(self) -> None:
         self.start("cron", methodcaller("cron", REPORTS, "tick", CRON, "UTC", name="report"), is_sync=True)
@@ -338,14 +337,14 @@ class ShopSimulation(Simulation):
     # The operator
 
     def _release(self) -> None:
-        self.start("release", lambda j: Admin(j).release_timers(**SIGNED), is_sync=True)
+        self.start("release", lambda j: j.admin.release_timers(**SIGNED), is_sync=True)
 
     def _fire_lost_timer(self) -> None:
         if self._lost_timers and holds.is_restoring(self.store):
             event = self._lost_timers.pop(0)
 
             def fire(j: Any) -> None:
-                Admin(j).fire_timer(event.stream, event.op_id, **SIGNED)
+                j.admin.fire_timer(event.stream, event.op_id, **SIGNED)
 
             self.start("by hand", fire, errors=(LookupError, Refused, InvalidOperationError), is_sync=True)
 
@@ -375,7 +374,7 @@ class ShopSimulation(Simulation):
 
         has_holds = holds.is_restoring(self.store) and not self.awaits_confirmation()
         if has_holds and not self._is_running("free"):
-            self.start("free", lambda j: Admin(j).release(names, **SIGNED), count, is_sync=True)
+            self.start("free", lambda j: j.admin.release(names, **SIGNED), count, is_sync=True)
 
     # The faults
 

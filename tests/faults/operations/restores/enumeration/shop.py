@@ -10,7 +10,6 @@ from typing import Any, NamedTuple
 
 import journal
 from journal import Accepted, Intent, NotPerformed, current_attempt
-from journal.admin import Admin
 from journal.errors import EffectFailedError, EffectUnresolvedError
 from journal.testing import ManualClock
 from tests.faults.operations.provider import DELIVERED, Fate, Lookup, PermanentError, Provider
@@ -88,7 +87,7 @@ class Shop:
 
     def back_up(self) -> None:
         self._backup = next(self._paths)
-        self.j.backup(self._backup)
+        self.j.store.backup(self._backup)
         self.backup_head = self.j.head()
 
     def restore(self) -> None:
@@ -104,7 +103,7 @@ class Shop:
         # The logs are complete, but the jump between two restores in one second looks like a gap.
         confirm_despite_gaps(self.j, [self._log])
         self.is_confirmed = True
-        status = Admin(self.j).status()
+        status = self.j.admin.status()
         self.is_held = status.held_streams > 0
         is_unaccounted_for = self._has_succeeded and self.j.get_effect(ORDER) is None
         if self.is_held or is_unaccounted_for:
@@ -115,7 +114,7 @@ class Shop:
 
     def release(self) -> None:
         """Release the order's stream, by its name if the order has changed or a decision about it was lost."""
-        release = partial(Admin(self.j).release, actor="operator", reason="resubmitted")
+        release = partial(self.j.admin.release, actor="operator", reason="resubmitted")
         if release().still_held:
             assert release(["orders"]).still_held == 0
         self.is_held = False
@@ -131,7 +130,7 @@ class Shop:
         record = self.j.get_effect(ORDER)
         assert record is not None
         is_shipped = self.provider.count_deliveries() > 0
-        Admin(self.j).resolve(
+        self.j.admin.resolve(
             ORDER,
             Accepted(DELIVERED) if is_shipped else NotPerformed("not in the ledger"),
             resend=self.kind.route == "consumer" and not is_shipped,

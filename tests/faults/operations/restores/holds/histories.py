@@ -44,7 +44,7 @@ def run(history: History, directory: Path, target: str) -> str:
         service = Service(directory, stack, target)
         try:
             ending = _lose_and_restore(service, history)
-            assert list(service.j.verify()) == []
+            assert list(service.j.store.verify()) == []
         except Exception as error:
             error.add_note(f"in {history}")
             raise

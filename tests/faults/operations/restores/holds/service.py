@@ -55,7 +55,7 @@ class Service(Shop):
 
     @property
     def admin(self) -> Admin:
-        return Admin(self.j)
+        return self.j.admin
 
     def request(self, command: str, stream: str) -> None:
         """Send a request under a new key."""

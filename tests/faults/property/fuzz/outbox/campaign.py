@@ -13,7 +13,6 @@ from starlette.testclient import TestClient
 import journal
 from journal import Committed, Intent
 from journal._support import sizes
-from journal.admin import Admin
 from journal.ui import create_app
 from tests.faults.property.fuzz.outbox import entries
 from tests.support import cli
@@ -65,7 +64,7 @@ def run(url: str, second_url: str, directory: Path, *, count: int, seed: int) ->
         service.recover()
         valid = _fill(url, j.journal_id, Random(seed), count)
         _check_tools(j, url)
-        j.backup(directory / "waiting")
+        j.store.backup(directory / "waiting")
 
         service.recover()
         j.append("order-1", Refund(7), op_id="real", actor="admin")
@@ -75,7 +74,7 @@ def run(url: str, second_url: str, directory: Path, *, count: int, seed: int) ->
         assert {each["op_id"] for each in valid.values()} <= {op_id for _, op_id, _ in service.paid}
         _check_admitted(service)
         _check_tools(j, url)
-        j.backup(directory / "drained")
+        j.store.backup(directory / "drained")
         assert list(journal.verify(directory / "drained")) == []
 
     # A local copy of the waiting entries must come to the same decisions.
@@ -92,8 +91,8 @@ def run(url: str, second_url: str, directory: Path, *, count: int, seed: int) ->
         assert moved.exit_code == 0, moved.output
     with journal.open(second_url) as j:
         assert _refusals(j) == refused
-        assert all(Admin(j).discard_outbox(entry_id, actor="ann", reason="obsolete") for entry_id in refused)
-        assert (Admin(j).outbox(), list(j.verify())) == ([], [])
+        assert all(j.admin.discard_outbox(entry_id, actor="ann", reason="obsolete") for entry_id in refused)
+        assert (j.admin.outbox(), list(j.store.verify())) == ([], [])
 
     kinds = Counter(reason.partition(":")[0] for reason in refused.values())
     return {"hostile": count, "valid": len(valid), "hostile and admitted": count - len(refused), **kinds}
@@ -113,7 +112,7 @@ def _fill(url: str, journal_id: str, random: Random, count: int) -> dict[int, di
 
 def _refusals(j: journal.Journal) -> dict[int, str]:
     """Return the reason of each entry by ID, after checking that none is waiting."""
-    reasons = {entry.id: entry.reason or "" for entry in Admin(j).outbox()}
+    reasons = {entry.id: entry.reason or "" for entry in j.admin.outbox()}
     for reason in reasons.values():
         assert 0 < len(reason) <= sizes.TEXT_CHARS_MAX
         assert "FORGED" not in reason
@@ -137,7 +136,7 @@ def _check_admitted(service: Service) -> None:
 
 def _unexpected_findings(j: journal.Journal) -> list[str]:
     """Return the findings other than malformed entries, and fields of an event that only a newer release may know."""
-    return [each.problem for each in j.verify(deep=True) if each.table != "outbox" and each.kind != "dropped"]
+    return [each.problem for each in j.store.verify(deep=True) if each.table != "outbox" and each.kind != "dropped"]
 
 
 def _check_tools(j: journal.Journal, url: str | None = None) -> None:
