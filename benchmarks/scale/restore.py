@@ -6,7 +6,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Final
 
@@ -59,7 +59,7 @@ def _print_table(options: measure.Options, backend: Backend) -> None:
 def _lose_events(folder: Path, location: str, streams: list[str], timer_count: int) -> Path:
     """Restore a backup with overdue timers, which lacks one event of each stream. Return the old log."""
     log = folder / "old.log"
-    two_hours_ago = ManualClock(time.time_ns() - 7_200 * 10**9)
+    two_hours_ago = ManualClock(datetime.now(UTC) - timedelta(hours=2))
     with measure.info_lines(log), journal.open(folder / "live", clock=two_hours_ago) as j:
         _in_batches(streams[:timer_count], lambda batch: j.execute(_set_renewals, batch, key=batch[0]))
         j.store.backup(folder / "backup")

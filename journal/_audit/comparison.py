@@ -23,6 +23,7 @@ from journal._audit.log_reader import (
 )
 from journal._codec.keys import key_text
 from journal._log.metadata import IMPORTED
+from journal._support.times import to_nanoseconds
 from journal.values import LogEntry
 
 _IDENTITY_FIELDS: Final = ("key", "attempt", "stream", "sequence", "op_id")
@@ -216,7 +217,7 @@ def _last_position_before(j: _JournalLike, since: int) -> int:
     for entry in j.store.log():
         if entry.kind in ("pruned", "corrupt"):
             continue  # Neither has its original time. A pruned record has the time of the pruning.
-        stored_at = int(entry.fields.get("metadata", {}).get(IMPORTED, entry.at))
+        stored_at = int(entry.fields.get("metadata", {}).get(IMPORTED, to_nanoseconds(entry.at)))
         if stored_at >= since:
             break
         position = entry.position

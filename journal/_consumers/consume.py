@@ -69,7 +69,7 @@ class EffectConsumer(Consumer):
             yield from self._cursor.stop_deferring()
         stop = yield from self._rounds.advance(is_first=is_first)
         if isinstance(stop, RememberedStop):
-            yield from self._delay(max(stop.retry_at - self._ctx.now(), 0) / 1e9)
+            yield from self._delay(max(stop.delay_ends_at - self._ctx.now(), 0) / 1e9)
             stop = yield from self._rounds.advance(is_first=False)
         return stop
 

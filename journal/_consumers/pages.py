@@ -130,4 +130,4 @@ def _page_end(events: list[Committed], start: int, size: int) -> int:
 def _is_boundary(events: list[Committed], index: int) -> bool:
     """Return whether a commit starts at an index. An imported event stands alone: its time is from another system."""
     previous, event = events[index - 1], events[index]
-    return previous.at != event.at or IMPORTED in previous.metadata or IMPORTED in event.metadata
+    return previous.at_ns != event.at_ns or IMPORTED in previous.metadata or IMPORTED in event.metadata

@@ -31,6 +31,7 @@ from journal._storage import (
     shorten,
 )
 from journal._support.redaction import error_text
+from journal._support.times import to_due_datetime
 from journal.errors import (
     CorruptRecordError,
     EffectInFlightError,
@@ -63,7 +64,7 @@ def release(
     retry_at = None
     awaits_lookup = reason == ledger.UNCONFIRMED and progress.call.intent.reconcile is not None
     if awaits_lookup:  # No lookup can confirm it before the grace period has ended.
-        retry_at = released.record.at + released.record.grace
+        retry_at = to_due_datetime(released.record.at + released.record.grace)
     raise EffectUnresolvedError(progress.call.key, reason, record_of(released), text, advice, retry_at) from error
 
 

@@ -15,6 +15,7 @@ from journal import _storage
 from journal._codec.keys import decode_key, keys_with_text
 from journal._codec.payloads import decode_json
 from journal._format import records
+from journal._support.times import to_datetime
 from journal.errors import CorruptRecordError, EffectFailedError, EffectPrunedError, Key
 from journal.values import EffectEvent, EffectPhase, EffectRecord
 
@@ -403,7 +404,7 @@ def record_of(state: State | None) -> EffectRecord | None:
         guarantee=entry.guarantee,
         phase=_PUBLIC_PHASES[state.record.phase],
         attempts=entry.attempt,
-        first_at=state.record.first_at,
+        first_at=to_datetime(state.record.first_at),
         last_at=entry.at,
         proof=entry.proof,
         via=entry.via,
@@ -431,7 +432,7 @@ def event_of(row: State) -> EffectEvent:
         raise CorruptRecordError(row.position, "its key or proof cannot be decoded", key) from error
     return EffectEvent(
         position=row.position,
-        at=entry.at,
+        at=to_datetime(entry.at),
         key=key,
         phase=entry.phase.label,
         attempt=entry.attempts,

@@ -6,6 +6,7 @@ A lookup is a *probe* if the journal has no record of that attempt, but a restor
 from __future__ import annotations
 
 from collections.abc import Sized
+from datetime import datetime
 from functools import partial
 from numbers import Number
 from typing import Any
@@ -49,6 +50,7 @@ from journal._storage import (
     read_restored,
 )
 from journal._support.redaction import error_text
+from journal._support.times import to_due_datetime
 from journal.errors import (
     EffectUnresolvedError,
     JournalError,
@@ -236,7 +238,7 @@ def _not_found(lookup: _Lookup, denial: Exception | None) -> Steps[State | None]
     if needs_grace:
         due_at = yield from _quiet_after_restore(lookup)
         if lookup.asked_at < due_at:
-            return (yield from _stay_open(lookup, "too-early", denial, retry_at=due_at))
+            return (yield from _stay_open(lookup, "too-early", denial, retry_at=to_due_datetime(due_at)))
     if lookup.suspicion:
         return (yield from _not_found_by_probe(lookup, lookup.suspicion, denial))
 
@@ -270,7 +272,7 @@ def _not_found(lookup: _Lookup, denial: Exception | None) -> Steps[State | None]
         case "uncertain":
             return (yield from _record_uncertain(lookup))
         case "too-early":
-            return (yield from _stay_open(lookup, "too-early", denial, retry_at=quiet_at))
+            return (yield from _stay_open(lookup, "too-early", denial, retry_at=to_due_datetime(quiet_at)))
         case reason:
             return (yield from _stay_open(lookup, reason, denial))
 
@@ -393,7 +395,7 @@ def _stay_open(
     cause: Exception | None,
     *,
     advice: str | None = None,
-    retry_at: int | None = None,
+    retry_at: datetime | None = None,
 ) -> Steps[State | None]:
     """Raise `EffectUnresolvedError` without recording anything, or return `None` if the state has changed.
 

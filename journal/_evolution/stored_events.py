@@ -98,7 +98,7 @@ def _envelope_of(timer: TimerRow) -> Committed:
         position=0,
         op_id=timer.op_id,
         actor=timer.actor,
-        at=timer.at,
+        at_ns=timer.at,
         data=timer.payload,
     )
 

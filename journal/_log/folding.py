@@ -45,7 +45,10 @@ class Folder:
 
     def apply(self, ref: EventRef, value: Any, data: Any, source: OperationRecord | Committed, sequence: int) -> Any:
         """Return the unchecked result of `apply` for the event `source`, whose decoded payload is `data`."""
-        event = Envelope(data, sequence, source.op_id, source.actor, source.at) if self.reducer.envelope else data
+        event = data
+        if self.reducer.envelope:
+            at_ns = source.at_ns if isinstance(source, Committed) else source.at
+            event = Envelope(data, sequence, source.op_id, source.actor, at_ns)
         return self.hooks.call(ref, "apply", self.reducer.apply, value, event)
 
     def apply_checked(

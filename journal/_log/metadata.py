@@ -89,7 +89,7 @@ def encode_imported(metadata: Mapping[str, str] | None, now: int) -> bytes:
 
 def stored_at(event: Committed) -> int:
     """Return when an event reached this journal. That differs from its `at` if it was imported."""
-    return int(event.metadata.get(IMPORTED, event.at))
+    return int(event.metadata.get(IMPORTED, event.at_ns))
 
 
 def decode_metadata(json: bytes) -> dict[str, str]:

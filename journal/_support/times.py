@@ -1,7 +1,8 @@
-"""Converts an application's times and durations, which may be instances of subclasses.
+"""Converts between the journal's nanoseconds and an application's times and durations.
 
-A subclass can redefine the arithmetic. For example, subtracting from a `DateTime` of pendulum gives an `Interval`,
-which can't be divided by a plain `timedelta`. Nothing here uses a subclass's operators.
+An application's values may be instances of subclasses, and a subclass can redefine the arithmetic. For example,
+subtracting from a `DateTime` of pendulum gives an `Interval`, which can't be divided by a plain `timedelta`. Nothing
+here uses a subclass's operators.
 """
 
 from __future__ import annotations
@@ -30,3 +31,19 @@ def to_nanoseconds(value: datetime | timedelta) -> int:
     """Convert a duration to nanoseconds, or an aware `datetime` to nanoseconds since the Unix epoch."""
     duration = since_epoch(value) if isinstance(value, datetime) else plain_duration(value)
     return duration // timedelta(microseconds=1) * 1_000
+
+
+def to_datetime(nanoseconds: int) -> datetime:
+    """Convert nanoseconds since the Unix epoch to a time in UTC, rounded down to a microsecond.
+
+    A time outside the years 1 to 9999, such as the end of a huge `grace`, becomes the nearest one that `datetime` has.
+    """
+    try:
+        return UNIX_EPOCH + timedelta(microseconds=nanoseconds // 1_000)
+    except OverflowError:
+        return datetime.max.replace(tzinfo=UTC) if nanoseconds > 0 else datetime.min.replace(tzinfo=UTC)
+
+
+def to_due_datetime(nanoseconds: int) -> datetime:
+    """Convert like `to_datetime`, but round up, so that a caller who waits until the result is never too early."""
+    return to_datetime(nanoseconds + 999)

@@ -22,7 +22,7 @@ from journal._log.hooks import Hooks
 from journal._storage import STEPS, Conflict, Decision, Reader, Write, read_restored
 from journal._support.imports import import_late
 from journal._support.sizes import SECOND_NS
-from journal._support.times import UNIX_EPOCH, to_nanoseconds
+from journal._support.times import UNIX_EPOCH, to_datetime, to_nanoseconds
 from journal._timers import permission, rows, setting
 from journal._timers.rows import TimersByStream, TimerUpdate
 
@@ -142,7 +142,7 @@ def past_tick(timer: TimerRow, op_id: str, now: int) -> TimerRow | None:
     try:
         if day is None:
             tick = to_nanoseconds(datetime.strptime(suffix, "%Y-%m-%dT%H:%M:%S%z"))
-            usual_suffix = rows.to_datetime(tick).isoformat()
+            usual_suffix = to_datetime(tick).isoformat()
         else:
             usual_suffix = day.isoformat()
             tick = _tick_on(timer, day)
@@ -169,7 +169,7 @@ def _tick_id(timer: TimerRow, tick: int) -> str:
     """Return the ID of a tick's event. A run that happens once a day keeps its ID if its time of day changes."""
     time_of_day = _time_of_day(timer)
     if time_of_day is None:
-        return f"{timer.name}#timer@{rows.to_datetime(tick).isoformat()}"
+        return f"{timer.name}#timer@{to_datetime(tick).isoformat()}"
     # Where daylight saving skips the hour before midnight, a tick moves into the next day but belongs to its own.
     day = (_local_time(timer, tick) - time_of_day).date()
     return f"{timer.name}#timer@{day.isoformat()}"
@@ -242,7 +242,7 @@ def _is_skipped(local: datetime) -> bool:
 
 
 def _local_time(timer: TimerRow, at: int) -> datetime:
-    return rows.to_datetime(at).astimezone(ZoneInfo(timer.timezone))
+    return to_datetime(at).astimezone(ZoneInfo(timer.timezone))
 
 
 def _check_expression(expression: object) -> str:

@@ -12,6 +12,7 @@ from journal._format.records import TimerRow
 from journal._format.tables import FAILING_TIMERS, HELD_TIMERS, PENDING_TIMERS, TIMER_LISTS
 from journal._storage import Reader, Store
 from journal._support.sizes import SECOND_NS
+from journal._support.times import to_datetime
 from journal._timers import rows
 from journal.values import Timer
 from journal.values.admin import TimerStatus
@@ -41,7 +42,7 @@ def describe(timer: TimerRow, now: int) -> Timer:
         stream=timer.stream,
         name=timer.label,
         op_id=timer.op_id,
-        at=rows.to_datetime(timer.at),
+        at=to_datetime(timer.at),
         data=decode_json(timer.payload) if timer.payload else None,
         state="held" if rows.is_held(timer, now) else timer.state,
         error=timer.error or None,

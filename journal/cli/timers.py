@@ -8,7 +8,6 @@ import typer
 
 from journal._codec.text import format_second, one_line
 from journal._operator.reports import timers as timer_reports
-from journal._support.times import to_nanoseconds
 from journal.admin import TimerStatus
 from journal.cli import change_options, common
 from journal.cli.sections import Facts, print_facts, print_paragraph
@@ -103,7 +102,7 @@ def timer_facts(timer: Timer) -> Facts:
         return {"Error": Prose(one_line(timer.error or ""))}
     return {
         "Timer": repr(timer.name),
-        "Due": f"{format_second(to_nanoseconds(timer.at))} UTC",
+        "Due": f"{format_second(timer.at)} UTC",
         "Cron": f"{timer.cron} ({timer.timezone})" if timer.cron else None,
         "Error": Prose(one_line(timer.error or "")),
     }
@@ -115,16 +114,11 @@ def print_cancel_commands(timers: list[Timer], path: str) -> None:
     print_paragraph("To cancel a timer, so that its event is never appended:", *commands)
 
 
-def timer_json(timer: Timer) -> dict[str, Any]:
-    """Return a timer's fields, with its time in nanoseconds like every other time in the commands' JSON."""
-    return vars(timer) | {"at": to_nanoseconds(timer.at)}
-
-
 def summary_json(summary: TimerStatus) -> dict[str, Any]:
     """Return a summary's fields. The events are left out, because this output often ends up in a monitoring system."""
 
     def without_event(timer: Timer) -> dict[str, Any]:
-        return {name: value for name, value in timer_json(timer).items() if name != "data"}
+        return {name: value for name, value in vars(timer).items() if name != "data"}
 
     earliest = None if summary.earliest is None else without_event(summary.earliest)
     return vars(summary) | {"earliest": earliest, "blocking": [without_event(timer) for timer in summary.blocking]}

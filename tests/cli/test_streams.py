@@ -1,5 +1,6 @@
 """Finding streams and events with `journal log` and `journal show`."""
 
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
@@ -79,3 +80,18 @@ def test_show_prints_the_latest_events_of_a_stream(tmp_path: Path) -> None:
     assert [each["data"] for each in run_json("show", tmp_path, "ann")[0]["events"]] == list(range(5, 25))
     assert run_json("show", tmp_path, "bob") == [{"events": []}]
     assert run("show", tmp_path, "eve").exit_code == 1
+
+
+def test_json_has_times_in_rfc_3339(tmp_path: Path) -> None:
+    with journal.open(tmp_path, clock=lambda: 1_700_000_000_123_456_789) as j:
+        j.append("ann", 1, op_id="1")
+        j.schedule("ann", 2, op_id="2", after=timedelta(days=36_500))
+        j.run_effect("mail", lambda: "sent")
+
+    timers, events = run_json("show", tmp_path, "ann")
+    (effect,) = run_json("show", tmp_path, "mail")
+    first_entry, *_ = run_json("log", tmp_path)
+
+    times = {events["events"][0]["at"], effect["record"]["first_at"], effect["history"][0]["at"], first_entry["at"]}
+    assert times == {"2023-11-14T22:13:20.123456Z"}
+    assert timers["timers"][0]["at"] == "2123-10-21T22:13:20.123456Z"

@@ -30,7 +30,7 @@ def logged_failures(log: Path) -> list[dict[str, Any]]:
 
 
 def test_status_gives_the_end_of_a_grace_period(new_journal_location: Callable[[], str]) -> None:
-    clock = ManualClock(int(datetime(2030, 1, 1, 12, tzinfo=UTC).timestamp()) * 10**9)
+    clock = ManualClock(datetime(2030, 1, 1, 12, tzinfo=UTC))
     with journal.open(new_journal_location(), clock=clock) as j:
         j.append("orders", 1, op_id="a")
         j.recover("charges", intents=unanswered_charge)

@@ -6,12 +6,10 @@ from typing import Any
 
 import pytest
 
-import journal
 from journal import Accepted, EffectUnresolvedError, Intent, Journal, current_attempt
 from journal.testing import ManualClock
 
 HOUR = timedelta(hours=1)
-HOUR_NS = 3_600 * 10**9
 
 
 def time_out() -> None:
@@ -27,14 +25,14 @@ def test_grace_and_run_timeout_accept_timedelta(open_journal: Callable[..., Jour
     def look_up() -> None:
         assert not current_attempt().signal.wait(timedelta(0))
 
-    outcome = j.effect("sent", run=lambda: journal.current_attempt().not_after, **options["effect"])
+    outcome = j.effect("sent", run=lambda: round((current_attempt().remaining or 0) / 3_600), **options["effect"])
     with pytest.raises(EffectUnresolvedError):
         j.effect("lost", run=time_out, **options["effect"])
     with pytest.raises(EffectUnresolvedError) as caught:
         j.effect("lost", run=time_out, reconcile=look_up, reconcile_timeout=HOUR, **options["effect"])
 
-    assert outcome == Accepted(clock.now + 2 * HOUR_NS, "run")
-    assert caught.value.retry_at == clock.now + HOUR_NS
+    assert outcome == Accepted(2, "run")
+    assert caught.value.retry_at == clock.now + HOUR
 
 
 def test_idempotency_window_of_an_intent_accepts_timedelta(open_journal: Callable[..., Journal]) -> None:

@@ -19,7 +19,7 @@ import journal
 from journal import Committed, Envelope, Reducer
 from journal._codec.payloads import Codec
 
-EVENT = Committed("orders", sequence=1, position=3, op_id="1", actor="ann", at=9, data=5)
+EVENT = Committed("orders", sequence=1, position=3, op_id="1", actor="ann", at_ns=9, data=5)
 
 
 class Report(pydantic.BaseModel):
@@ -97,7 +97,7 @@ def test_envelopes_in_a_compacted_state_keep_their_stored_form(tmp_path: Path, c
         j.store.compact("blog", j.append("blog", "old", op_id="1").position)
 
     with journal.open(tmp_path, events=str, state=blog) as j:
-        assert j.load("blog").state.posts == [Envelope("old", sequence=1, op_id="1", actor="", at=9)]
+        assert j.load("blog").state.posts == [Envelope("old", sequence=1, op_id="1", actor="", at_ns=9)]
     with journal.open(tmp_path, events=str, state=replace(blog, version=2, upgrade=upgrade)) as j:
         j.load("blog")
     assert stored_posts == [{"operation": "old", "sequence": 1, "op_id": "1", "actor": "", "at": 9}]

@@ -72,7 +72,7 @@ def test_duration_that_a_hook_encodes_keeps_its_digest_of_rc7() -> None:
 
 def test_import_keeps_the_time_of_an_event(j: Journal) -> None:
     j.store.import_events([{"stream": "ann", "op_id": "1", "data": "joined", "at": NOON}])
-    assert [event.at for event in j.read()] == [NOON.int_timestamp * 10**9]
+    assert [event.at for event in j.read()] == [PLAIN_NOON]
 
 
 @twelve_hours
@@ -85,14 +85,14 @@ def test_clock_moves_by_a_duration(j: Journal, clock: ManualClock, duration: tim
 @twelve_hours
 def test_options_take_a_duration(j: Journal, clock: ManualClock, duration: timedelta) -> None:
     def intents(_: journal.Committed) -> list[Intent]:
-        return [Intent("mail", deadline, idempotent=duration, grace=duration, run_timeout=duration)]
+        return [Intent("mail", hours_left, idempotent=duration, grace=duration, run_timeout=duration)]
 
-    def deadline() -> int | None:
-        return journal.current_attempt().not_after
+    def hours_left() -> int:
+        return round((journal.current_attempt().remaining or 0) / 3_600)
 
     j.append("ann", "joined", op_id="1")
     j.recover("mail", intents=intents, timeout=duration)
-    assert j.result("mail") == NOON.int_timestamp * 10**9
+    assert j.result("mail") == 12
     assert Retry(initial=duration, maximum=duration).delay(1) == RetryAfter(duration).delay == 12 * 3600
 
     clock.advance(timedelta(hours=11))

@@ -2,10 +2,13 @@
 
 import threading
 from collections.abc import Callable
+from datetime import UTC, datetime
 from typing import Any
 
 START = 1_700_000_000_000_000_000
 """Initial time of a `Clock`, in nanoseconds since the epoch."""
+START_TIME = datetime(2023, 11, 14, 22, 13, 20, tzinfo=UTC)
+"""The same time, as the journal returns it."""
 
 
 class Boom(Exception):

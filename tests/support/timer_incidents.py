@@ -1,9 +1,8 @@
 """A service whose timers get into each of the states that an operator has to deal with."""
 
 import contextlib
-import time
 from collections.abc import Iterator
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import journal
@@ -14,7 +13,7 @@ HOSTILE_NAMES = ["--force", "\N{EN DASH}x", '"it\'s"  $(id)', '["a",1]', "a\n\x1
 
 
 def open_in_the_past(location: str, **ago: float) -> Journal:
-    clock = ManualClock(time.time_ns())
+    clock = ManualClock(datetime.now(UTC))
     clock.advance(-timedelta(**ago))
     return journal.open(location, clock=clock)
 

@@ -1,6 +1,7 @@
 """Messages, pickling and the masking of credentials."""
 
 import pickle
+from datetime import UTC, datetime
 from types import SimpleNamespace
 from typing import Any
 
@@ -32,7 +33,10 @@ MESSAGES = [
     (errors.EffectUnresolvedError("k", "run-failed", RECORD), "call again to retry"),
     (errors.EffectUnresolvedError("k", "run-failed", advice="wait"), "effect 'k': wait"),
     (errors.EffectUnresolvedError("k", "proof-rejected", RECORD), "will not be repeated"),
-    (errors.EffectUnresolvedError("k", "too-early", retry_at=5), "retry_at"),
+    (
+        errors.EffectUnresolvedError("k", "too-early", retry_at=datetime(2027, 1, 31, 2, 0, 0, 1, UTC)),
+        "02:00:01 UTC (retry_at)",
+    ),
     (errors.EffectUnresolvedError("k", "restored"), "confirm the restore"),
     (errors.EffectUnresolvedError("k", "owner-silent"), "run_timeout="),
     (errors.EffectUnresolvedError("k", "uncertain"), "then resolve it"),

@@ -1,7 +1,5 @@
 """Keeps the table `sales` up to date, with one row for each booking."""
 
-from datetime import UTC, datetime
-
 from database import ReadModelSession, Sale
 from domain import CheckedOut, Event, Held, Paid, Refunded, seats
 from sqlalchemy.ext.asyncio import AsyncSession
@@ -15,7 +13,7 @@ async def update_sale(db: AsyncSession, event: Committed[Event]) -> None:
     if isinstance(data, Held):
         seat = event.stream.removeprefix(seats.prefix)
         sale = Sale(booking=data.booking, seat=seat)
-        sale.booked_at = datetime.fromtimestamp(event.at / 1e9, UTC)
+        sale.booked_at = event.at
         db.add(sale)
     else:
         sale = await db.get_one(Sale, data.booking)

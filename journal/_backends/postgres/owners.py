@@ -6,10 +6,11 @@ import os
 import secrets
 import socket
 import time
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import Any, Final
 
 import msgspec
+from msgspec.structs import force_setattr
 
 from journal._backends.postgres.binary import to_jsonb
 from journal._backends.postgres.client import REPLY_SECONDS, Client
@@ -32,6 +33,11 @@ class Owner(msgspec.Struct, frozen=True):
     status: str
     opened_at: datetime
     last_seen_at: datetime
+
+    def __post_init__(self) -> None:
+        # The server sends times in the zone of its session.
+        force_setattr(self, "opened_at", self.opened_at.astimezone(UTC))
+        force_setattr(self, "last_seen_at", self.last_seen_at.astimezone(UTC))
 
 
 class Heartbeat:

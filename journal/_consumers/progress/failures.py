@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import datetime
 from typing import Final
 
 from msgspec.structs import asdict, replace
@@ -12,6 +13,7 @@ from journal._format.records import ConsumerFailure, CursorRow
 from journal._storage import TIME_MAX
 from journal._support.marks import CHANGED, HELD_BY_RESTORE, UNHANDLED_REFUSAL, has_mark
 from journal._support.redaction import error_text, traceback_text
+from journal._support.times import to_due_datetime, to_nanoseconds
 from journal.errors import EffectFailedError, EffectUnresolvedError, JournalError, RetryAfter
 from recovery import Stop
 from recovery.retry import Retry
@@ -39,9 +41,9 @@ class ThrottledStop(Stop, frozen=True, kw_only=True):
     delay_ends_at: int
 
     @property
-    def retry_at(self) -> int:
+    def retry_at(self) -> datetime:
         """The end of the delay that the provider has asked for."""
-        return self.delay_ends_at
+        return to_due_datetime(self.delay_ends_at)
 
 
 def with_retry_after(ctx: Context, stop: Stop) -> Stop:
@@ -58,7 +60,7 @@ def end_of_grace(cause: Stop | Exception | None) -> int | None:
     """Return the end of the grace period at which a round has stopped, or `None` if it has ended otherwise."""
     if isinstance(cause, ThrottledStop) or not isinstance(cause, Stop):
         return None
-    return cause.retry_at
+    return None if cause.retry_at is None else to_nanoseconds(cause.retry_at)
 
 
 def after_progress(ctx: Context, row: CursorRow, position: int) -> CursorRow:
@@ -113,8 +115,8 @@ def next_failure(
     if grace_ends_at is not None:  # Earlier rounds are still useful, because they find a request that arrives late.
         delay = min(delay, max(0, grace_ends_at - ctx.now()) / 1e9)
     if isinstance(cause, ThrottledStop):  # It still counts as an attempt, so that endless throttling raises an alert.
-        delay = max(delay, (cause.retry_at - ctx.now()) / 1e9)
-        failure = replace(failure, not_before=cause.retry_at)
+        delay = max(delay, (cause.delay_ends_at - ctx.now()) / 1e9)
+        failure = replace(failure, not_before=cause.delay_ends_at)
     return failure, delay
 
 

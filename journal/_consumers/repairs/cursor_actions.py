@@ -31,6 +31,7 @@ from journal._format.tables import CURSOR_ACTIONS
 from journal._log import cursors
 from journal._log.cursors import cursor_key, next_revision, read_row
 from journal._log.streams import read_epochs
+from journal._support.times import to_datetime
 from journal.errors import CorruptRecordError
 from journal.values.admin import CursorAction
 
@@ -329,7 +330,7 @@ def revised_rows(reader: _storage.Reader, name: str, at: int) -> list[tuple[byte
 def action_of(row: ActionRow) -> CursorAction:
     """Return the public form of an action."""
     key = None if row.key is None else decode_key(row.key)
-    return CursorAction(**asdict(row) | {"action": shown_action(row.action), "key": key})
+    return CursorAction(**asdict(row) | {"action": shown_action(row.action), "at": to_datetime(row.at), "key": key})
 
 
 def needs_force(name: str, row: CursorRow, through: int, entry: StoredEffectEvent) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import Iterator
+from datetime import datetime
 from itertools import chain, islice
 from operator import attrgetter
 from typing import Final
@@ -120,7 +121,7 @@ def search_references(store: _storage.Store, text: str) -> Iterator[tuple[list[S
         yield page, list(filter(None, records))
 
 
-def _start_of(item: EffectRecord | EventCommand) -> tuple[int, int]:
+def _start_of(item: EffectRecord | EventCommand) -> tuple[datetime, int]:
     return item.at if isinstance(item, EventCommand) else item.first_at, item.position
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from datetime import datetime
+
 import msgspec
 
 from journal import _storage
@@ -10,6 +12,7 @@ from journal._commands import endings
 from journal._commands.execution import read_event_rows
 from journal._format.records import COMMAND_KEY_PART, ERASED, REFUSAL_KEY_PART, OperationRecord, StepRecord
 from journal._retention.history import read_outcomes
+from journal._support.times import to_datetime
 
 
 class EventCommand(msgspec.Struct, frozen=True, kw_only=True):
@@ -25,7 +28,7 @@ class EventCommand(msgspec.Struct, frozen=True, kw_only=True):
 
     name: str
     position: int
-    at: int
+    at: datetime
     key: str
     is_refused: bool
     function: str | None
@@ -53,7 +56,7 @@ def _command_of(reader: _storage.Reader, step: _storage.Row[StepRecord]) -> Even
     return EventCommand(
         name=name,
         position=step.position,
-        at=step.record.at,
+        at=to_datetime(step.record.at),
         key=key,
         is_refused=is_refused,
         function=None if ending is None else ending.command,

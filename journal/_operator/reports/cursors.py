@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from datetime import datetime
 from itertools import islice
 from operator import attrgetter
 from typing import Final
@@ -40,6 +41,7 @@ from journal._operator.reports.cursor_failures import (
 from journal._operator.reports.holds import blocking_holds, describe_blocking
 from journal._operator.reports.stalls import first_crash, stops_before, with_stall
 from journal._operator.reports.waiting import LISTED_MAX, FailedRetries, WaitingRows
+from journal._support.times import to_due_datetime, to_nanoseconds
 from journal.values import Committed
 from journal.values.admin import CursorAction, CursorStatus, WaitingEvent
 
@@ -205,7 +207,7 @@ class _Diagnosis(msgspec.Struct, frozen=True):
         if status.reason is None or event is not None:
             status = self._at(replace(status, reason=None), event)
         if failure:
-            status = replace(status, retry_at=delays.read_end(store, failure, now))
+            status = replace(status, retry_at=self._end_of_delay(failure))
         if event is not None and failure and row.kind == cursors.RECOVER_KIND:
             failure = replace(failure, is_stuck=is_recovery_stuck(status, failure, self.effects, now))
         if event is not None and not failure and not status.blocked_groups:
@@ -275,7 +277,7 @@ class _Diagnosis(msgspec.Struct, frozen=True):
             reason=cause.reason,
             error=cause.error,
             attempts=failed.failure.count,
-            retry_at=failed.retry_at or None,
+            retry_at=to_due_datetime(failed.retry_at) if failed.retry_at else None,
             behind=failed.behind,
             is_stuck=cause.is_stuck or is_overdue,
         )
@@ -285,9 +287,14 @@ class _Diagnosis(msgspec.Struct, frozen=True):
         status = replace(status, stream=event.stream, op_id=event.op_id, position=event.position)
         if failed := self.waiting.failure(event.position):
             status = self._with_doubt(with_failure(self.store, status, failed.failure), failed.failure)
-            status = replace(status, retry_at=delays.read_end(self.store, failed.failure, self.now))
+            status = replace(status, retry_at=self._end_of_delay(failed.failure))
         status = replace(status, key=event.key, reason=event.reason, error=event.error, is_stuck=event.is_stuck)
-        return with_next_attempt(status, event.retry_at or 0, self.now)
+        due_at = to_nanoseconds(event.retry_at) if event.retry_at else 0
+        return with_next_attempt(status, due_at, self.now)
+
+    def _end_of_delay(self, failure: records.ConsumerFailure) -> datetime | None:
+        ends_at = delays.read_end(self.store, failure, self.now)
+        return None if ends_at is None else to_due_datetime(ends_at)
 
     def _with_advice(self, status: CursorStatus) -> CursorStatus:
         advice = advice_for(status)

@@ -63,6 +63,7 @@ from journal._operator.reports.waiting import unsettled_effects
 from journal._retention.dependents import has_row_in
 from journal._retention.history import event_position_in_key, linked_outcomes, read_outcomes
 from journal._storage import EFFECTS, OPEN, UNRESOLVED, Reader, Row, Store, checked, shorten
+from journal._support.times import to_datetime
 from journal.errors import CorruptRecordError
 from journal.values import LogEntry
 from journal.values.admin import Duplicate, EffectDetail
@@ -306,7 +307,7 @@ def duplicates(store: Store) -> list[Duplicate]:
         Duplicate(
             effect=effect_detail(store, state),
             attempt=late.record.attempts,
-            at=late.record.at,
+            at=to_datetime(late.record.at),
             result=decode_json(late.record.proof or b"null"),
             position=late.position,
         )

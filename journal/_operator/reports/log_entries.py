@@ -19,6 +19,7 @@ from journal._storage import (
     Reader,
     Row,
 )
+from journal._support.times import UNIX_EPOCH, to_datetime
 from journal.errors import CorruptRecordError
 from journal.values import LogEntry
 
@@ -49,7 +50,9 @@ def log_entry(row: Row[records.LogRecord]) -> LogEntry:
     if row.problem is None:
         with contextlib.suppress(ValueError, msgspec.DecodeError, CorruptRecordError):
             return _decode_log_entry(row)
-    return LogEntry(row.position, "corrupt", 0, {"problem": row.problem or "its key or value cannot be decoded"})
+    return LogEntry(
+        row.position, "corrupt", UNIX_EPOCH, {"problem": row.problem or "its key or value cannot be decoded"}
+    )
 
 
 def _decode_log_entry(row: Row[records.LogRecord]) -> LogEntry:
@@ -70,6 +73,6 @@ def _decode_log_entry(row: Row[records.LogRecord]) -> LogEntry:
     return LogEntry(
         row.position,
         records.kind_of(stored),
-        stored.at,
+        to_datetime(stored.at),
         fields | {"erased": True} if records.is_erased(stored) else fields,
     )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
+from datetime import datetime
 from itertools import islice, takewhile
 from operator import attrgetter
 from typing import Final, Literal, NamedTuple
@@ -19,6 +20,7 @@ from journal._effects import ledger
 from journal._format.records import ACCEPTED, FAILED, UNWANTED, VIA_RESOLVE, ActionRow, PrunedRecord, StoredEffectEvent
 from journal._log.streams import read_stream
 from journal._operator.reports.key_names import names_in
+from journal._support.times import to_datetime
 from journal.errors import CorruptRecordError, Key
 from journal.values import EffectEvent
 from journal.values.admin import CursorStatus
@@ -205,7 +207,7 @@ def runs_of_failures(reader: _storage.Reader, cursors: list[CursorStatus]) -> Ru
 
 def _long_runs(runs: dict[str, _Run], cursors: list[CursorStatus]) -> list[str]:
     starts = {name: run[-_RUN_MIN].at for name, run in runs.items() if len(run) >= _RUN_MIN}
-    names = [name for name, start in starts.items() if not _was_dismissed(name, cursors, since=start)]
+    names = [name for name, start in starts.items() if not _was_dismissed(name, cursors, since=to_datetime(start))]
     # "orders" adds nothing to "orders charge".
     return sorted(name for name in names if not any(other.startswith(f"{name} ") for other in names))
 
@@ -246,6 +248,6 @@ def _current_runs(rows: list[_storage.Row], counts: Callable[[StoredEffectEvent]
     return runs
 
 
-def _was_dismissed(name: str, cursors: list[CursorStatus], *, since: int) -> bool:
+def _was_dismissed(name: str, cursors: list[CursorStatus], *, since: datetime) -> bool:
     recent = (each for cursor in cursors for each in takewhile(lambda last: last.at >= since, reversed(cursor.actions)))
     return any(each.action == "dismiss" and each.key and name in names_in(each.key) for each in recent)

@@ -17,6 +17,7 @@ from journal._log import cursors, reading
 from journal._operator.reports.cursor_failures import (
     STUCK_SECONDS,
 )
+from journal._support.times import to_nanoseconds
 from journal.values import Committed
 from journal.values.admin import CursorStatus
 
@@ -61,7 +62,8 @@ def with_stall(
     """Mark a consumer that has an unread event as stuck, if it has stopped without an exception."""
     has_died = bool(row.owner) and not status.is_running
     keeps_dying = row.crashes + has_died >= _CRASHES_MAX and status.lag_seconds >= STUCK_SECONDS
-    is_delayed = status.retry_at is not None and now < status.retry_at  # No owner can save any progress yet.
+    # During a delay, no owner can save any progress.
+    is_delayed = status.retry_at is not None and now < to_nanoseconds(status.retry_at)
     if keeps_dying and not is_delayed:
         return _stalled(status, "crashing")
 
@@ -81,7 +83,7 @@ def with_stall(
     if row.kind == cursors.RECOVER_KIND:  # Its program may run only once a night.
         return status
     if status.retry_at is not None:  # A new owner has replaced `active_at`, but waits for the same delay.
-        row = replace(row, active_at=max(row.active_at, status.retry_at))
+        row = replace(row, active_at=max(row.active_at, to_nanoseconds(status.retry_at)))
     is_event_recent = status.lag_seconds * 1e9 < _SILENT_NANOSECONDS
     if is_event_recent or _was_active(reader, status.name, row, own, since=now - _SILENT_NANOSECONDS):
         return status

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import shlex
 from collections import defaultdict
+from datetime import datetime
 from typing import Final
 
 from journal._effects import ledger
@@ -12,6 +13,7 @@ from journal._effects.after_restore import logged_effects
 from journal._operator.reports.details import unwanted_groups
 from journal._operator.reports.effect_states import state_of
 from journal._operator.reports.permanent_failures import IN_DOUBT_ADVICE, UNWANTED_ADVICE
+from journal._support.times import to_nanoseconds
 from journal.admin import Duplicate, EffectDetail, Status
 from journal.cli import common
 from journal.cli.consumers import dismiss_command
@@ -94,11 +96,11 @@ def print_failures_in_doubt(report: Report, failures: list[ledger.State]) -> Non
             )
 
 
-def running_facts(report: Report, effect: RunningEffect, now: int) -> Facts:
+def running_facts(report: Report, effect: RunningEffect, now: datetime) -> Facts:
     """Describe an effect that a process is running."""
     return {
         "Effect": report.describe_effect(effect.key),
-        "Running": common.format_duration(now - effect.started_at),
+        "Running": common.format_duration(to_nanoseconds(now - effect.started_at)),
         "Process": effect.worker or "has just stopped",
         "Key": common.format_key(effect.key),
     }

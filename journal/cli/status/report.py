@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
 from typing import Final
 
 from journal import Key
@@ -92,6 +93,6 @@ def shorten(error: str | None) -> Prose:
     return Prose(error)
 
 
-def format_moment(nanoseconds: int) -> str:
+def format_moment(moment: datetime) -> str:
     """Format a time to the second, as the advice does."""
-    return f"{format_second(nanoseconds)} UTC"
+    return f"{format_second(moment)} UTC"

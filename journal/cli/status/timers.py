@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from journal._operator.reports.timers import count_unlisted, find_problems, release_command
+from journal._support.times import to_nanoseconds
 from journal._timers.reports import summarize
 from journal.admin import Status
 from journal.cli.sections import print_facts, print_paragraph, print_section, print_text
@@ -33,4 +34,4 @@ def with_all_blocking(report: Report, status: Status) -> Status:
     if not count_unlisted(status.timers):
         return status
     limit = max(status.timers.failing, status.timers.held)
-    return replace(status, timers=summarize(report.store, status.at, limit=limit))
+    return replace(status, timers=summarize(report.store, to_nanoseconds(status.at), limit=limit))

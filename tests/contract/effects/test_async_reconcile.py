@@ -22,7 +22,7 @@ from journal import (
     Uncertain,
     current_attempt,
 )
-from tests.support.stubs import START, Boom, Clock, unused
+from tests.support.stubs import START_TIME, Boom, Clock, unused
 from tests.support.tasks import run_async
 from tests.support.threads import wait_for
 
@@ -103,7 +103,7 @@ def test_signal_has_key_attempt_and_deadline(path: Path, style: str) -> None:
             )
             (attempt,) = seen
             signal = attempt.signal
-            assert (attempt.key, attempt.attempt, signal.first_at) == (("k", 1), 1, START)
+            assert (attempt.key, attempt.attempt, signal.first_at) == (("k", 1), 1, START_TIME)
             assert before + 50 <= signal.deadline <= time.monotonic() + 50
             assert signal.cancelled is True
 

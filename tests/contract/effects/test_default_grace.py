@@ -1,6 +1,7 @@
 """The grace period of a journal that was opened without `uncertain_after_grace`."""
 
 from collections.abc import Callable
+from datetime import datetime
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -9,6 +10,7 @@ import pytest
 
 import journal
 from journal import Accepted, Committed, EffectUnresolvedError, Intent, Journal, NotPerformed, Retry, Uncertain
+from journal._support.times import to_datetime
 from tests.contract.conftest import Facade
 from tests.support.cli import json_logger
 from tests.support.journals import leave_open
@@ -29,7 +31,7 @@ def charges(run: Stub, reconcile: Stub) -> Callable[[Committed], list[Intent]]:
     return lambda event: [Intent(event.effect_key("charge"), run=run, reconcile=reconcile)]
 
 
-def retry_at(j: Journal, reconcile: Stub) -> int | None:
+def retry_at(j: Journal, reconcile: Stub) -> datetime | None:
     with pytest.raises(EffectUnresolvedError) as caught:
         j.effect("k", run=unused(), reconcile=reconcile)
     return caught.value.retry_at
@@ -62,7 +64,7 @@ def test_recover_does_not_repeat_a_request_that_may_still_arrive(open_default: O
     assert timed_out is not None
     assert timed_out.retry_at is None
     assert early is not None
-    assert (early.reason, early.retry_at, run.count) == ("unresolved", START + GRACE, 1)
+    assert (early.reason, early.retry_at, run.count) == ("unresolved", to_datetime(START + GRACE), 1)
     assert str(early).startswith("stopped at event '1' in stream 'orders' (unresolved): ")
     assert str(early).endswith("call again when the grace period ends, at 2023-11-14 22:14:20 UTC (retry_at)")
     clock.advance(1)
@@ -76,7 +78,7 @@ def test_period_after_a_crash_starts_at_the_first_denial(open_default: Open, clo
 
     for _ in range(2):
         with open_default() as j:
-            assert retry_at(j, absent) == START + 11 * GRACE
+            assert retry_at(j, absent) == to_datetime(START + 11 * GRACE)
         clock.advance(GRACE // 2)
 
     assert open_default().effect("k", run=Stub("paid"), reconcile=absent) == Accepted("paid", "run")
@@ -102,7 +104,7 @@ def test_passing_the_default_period_changes_nothing(facade: Facade, path: Path, 
     with facade.open(path, clock=clock, **options) as j:
         leave_open(j, "k")
 
-        assert retry_at(j, Stub(NotPerformed())) == START + GRACE
+        assert retry_at(j, Stub(NotPerformed())) == to_datetime(START + GRACE)
         assert j.effect("k", run=unused(), reconcile=Stub(None)) == Uncertain()
 
 
@@ -117,14 +119,14 @@ def test_none_waits_with_uncertain_after_grace(open_default: Open) -> None:
     j = open_default(uncertain_after_grace=True)
     leave_open(j, "k")
 
-    assert retry_at(j, Stub(None)) == START + GRACE
+    assert retry_at(j, Stub(None)) == to_datetime(START + GRACE)
 
 
 def test_none_waits_for_the_period_of_the_attempt(open_default: Open) -> None:
     j = open_default(uncertain_after_grace=True)
     leave_open(j, "k", grace=90)
 
-    assert retry_at(j, Stub(None)) == START + 90 * SECOND
+    assert retry_at(j, Stub(None)) == to_datetime(START + 90 * SECOND)
 
 
 def test_operator_can_end_the_wait(open_default: Open) -> None:
@@ -145,7 +147,7 @@ def test_any_answer_that_would_run_the_effect_waits_after_a_restore(
     j = open_default(tmp_path / "copy")
     j.confirm_restored(without_logs=True)
 
-    assert retry_at(j, Stub(answer)) == START + GRACE
+    assert retry_at(j, Stub(answer)) == to_datetime(START + GRACE)
     clock.advance(GRACE)
     assert j.effect("k", run=Stub("paid"), reconcile=Stub(answer)) == Accepted("paid", "run")
 

@@ -3,6 +3,7 @@
 import datetime
 from collections.abc import Callable
 from concurrent.futures import Future
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +21,7 @@ from journal import (
 )
 from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain, phases
 from tests.support.peer import Peer
-from tests.support.stubs import START, Boom, Clock, Stub, unused
+from tests.support.stubs import START_TIME, Boom, Clock, Stub, unused
 
 # New effects
 
@@ -42,7 +43,7 @@ def test_intent_is_recorded_before_run(j: Journal) -> None:
 
     record, events = seen
     assert (record.key, record.phase, record.attempts, record.guarantee) == ("k", "intent", 1, "at_most_once")
-    assert (record.first_at, record.last_at, record.position) == (START, START, 1)
+    assert (record.first_at, record.last_at, record.position) == (START_TIME, START_TIME, 1)
     assert record.proof is None
     assert [(event.phase, event.attempt) for event in events] == [("intent", 1)]
 
@@ -63,7 +64,7 @@ def test_intent_is_durable_before_the_run(j: Journal, start_peer: Callable[..., 
 def test_accepted_record_has_times_proof_and_owner(j: Journal, clock: Clock) -> None:
 
     def run() -> str:
-        clock.advance(5)
+        clock.advance(5_000)
         return "m-1"
 
     j.effect("k", run=run, reconcile=unused())
@@ -71,7 +72,7 @@ def test_accepted_record_has_times_proof_and_owner(j: Journal, clock: Clock) -> 
     record = j.get_effect("k")
     assert record is not None
     assert (record.key, record.guarantee, record.phase, record.attempts) == ("k", "at_most_once", "accepted", 1)
-    assert (record.first_at, record.last_at) == (START, START + 5)
+    assert (record.first_at, record.last_at) == (START_TIME, START_TIME + timedelta(microseconds=5))
     assert (record.proof, record.via, record.position) == ("m-1", "run", 2)
     assert record.owner
 
@@ -164,7 +165,7 @@ def test_not_performed_is_recorded_as_failed(j: Journal) -> None:
 
 def test_failed_effect_runs_again(j: Journal, clock: Clock) -> None:
     leave_failed(j, "k")
-    clock.advance(7)
+    clock.advance(7_000)
     run, reconcile = Stub("m-1"), unused()
 
     outcome = j.effect("k", run=run, reconcile=reconcile)
@@ -175,7 +176,7 @@ def test_failed_effect_runs_again(j: Journal, clock: Clock) -> None:
     assert [event.attempt for event in j.store.history("k")] == [1, 1, 2, 2]
     record = j.get_effect("k")
     assert record is not None
-    assert (record.attempts, record.first_at, record.last_at) == (2, START, START + 7)
+    assert (record.attempts, record.first_at, record.last_at) == (2, START_TIME, START_TIME + timedelta(microseconds=7))
 
 
 def test_each_failure_increments_attempts(j: Journal) -> None:

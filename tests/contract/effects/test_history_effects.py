@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from journal import Journal, NotPerformed, Uncertain
+from journal._support.times import to_nanoseconds
 from tests.support.journals import Key, accept, leave_failed, leave_open, leave_uncertain, phases
 from tests.support.stubs import START, Clock, Stub, unused
 
@@ -237,7 +238,7 @@ def test_history_has_every_event_in_order(j: Journal, clock: Clock) -> None:
     events = j.store.history("k")
 
     assert isinstance(events, list)
-    assert [(e.position, e.at - START, e.phase, e.attempt) for e in events] == [
+    assert [(e.position, to_nanoseconds(e.at) - START, e.phase, e.attempt) for e in events] == [
         (1, 0, "intent", 1),
         (2, 0, "failed", 1),
         (3, 1000, "intent", 2),

@@ -9,7 +9,7 @@ import pytest
 
 from journal import Accepted, Attempt, EffectUnresolvedError, Found, Journal, NotPerformed, Uncertain, current_attempt
 from tests.support.journals import leave_failed, leave_open, phases
-from tests.support.stubs import START, Boom, Clock, Stub, unused
+from tests.support.stubs import START, START_TIME, Boom, Clock, Stub, unused
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_for
 
 
@@ -22,7 +22,7 @@ def test_lookup_sees_key_attempt_and_first_timestamp(j: Journal, clock: Clock) -
     j.effect(("k", 1), run=unused(), reconcile=lambda: seen.append(current_attempt()))
 
     (attempt,) = seen
-    assert (attempt.key, attempt.attempt, attempt.signal.first_at) == (("k", 1), 2, START)
+    assert (attempt.key, attempt.attempt, attempt.signal.first_at) == (("k", 1), 2, START_TIME)
     assert type(attempt.key) is tuple
 
 

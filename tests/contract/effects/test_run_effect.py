@@ -1,5 +1,6 @@
 """Tests for `run_effect`, whose provider deduplicates by key."""
 
+from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -7,7 +8,7 @@ import pytest
 from journal import Accepted, EffectFailedError, EffectUnresolvedError, Journal, NotPerformed, Uncertain
 from journal.errors import EffectConflictError
 from tests.support.journals import accept, phases
-from tests.support.stubs import START, Boom, Clock, Stub, unused
+from tests.support.stubs import START_TIME, Boom, Clock, Stub, unused
 
 
 def leave_open(j: Journal, key: Any, error: BaseException | None = None) -> None:
@@ -60,7 +61,7 @@ def test_run_exception_is_recorded_as_failed_and_propagates(j: Journal, error: E
 
 def test_failed_attempt_is_run_again(j: Journal, clock: Clock) -> None:
     leave_failed(j, "k")
-    clock.advance(3)
+    clock.advance(3_000)
     seen: list[Any] = []
 
     def run() -> str:
@@ -72,7 +73,7 @@ def test_failed_attempt_is_run_again(j: Journal, clock: Clock) -> None:
     assert phases(j, "k") == ["intent", "failed", "intent", "accepted"]
     record = j.get_effect("k")
     assert record is not None
-    assert (record.attempts, record.first_at, record.last_at) == (2, START, START + 3)
+    assert (record.attempts, record.first_at, record.last_at) == (2, START_TIME, START_TIME + timedelta(microseconds=3))
 
 
 def test_open_intent_is_run_again(j: Journal) -> None:

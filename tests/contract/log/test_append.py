@@ -33,7 +33,7 @@ def committed(result: Any) -> Committed:
 def test_append_returns_committed_fields(j: Journal) -> None:
     c = committed(j.append("orders", {"n": 1}, op_id="o-1", actor="ann"))
 
-    assert (c.stream, c.sequence, c.position, c.op_id, c.actor, c.at, c.data, c.repeated) == (
+    assert (c.stream, c.sequence, c.position, c.op_id, c.actor, c.at_ns, c.data, c.repeated) == (
         "orders",
         1,
         1,
@@ -67,7 +67,7 @@ def test_timestamp_comes_from_clock(j: Journal, clock: Clock) -> None:
     later = clock.advance()
     j.append("s", 2, op_id="2")
 
-    assert [c.at for c in j.read()] == [START, later]
+    assert [c.at_ns for c in j.read()] == [START, later]
 
 
 # Identity

@@ -6,11 +6,12 @@ from typing import Any
 import pytest
 
 from journal import Intent, Journal
+from journal._support.times import to_datetime
 from journal.errors import CompactedCursorError, InvalidCompactionError, InvalidCursorError, JournalUsageError
 from journal.values import Cursor, SavedCursor
 from tests.support.journals import accept
 from tests.support.peer import Peer
-from tests.support.stubs import START, Clock
+from tests.support.stubs import START_TIME, Clock
 
 
 def test_cursor_returns_last_saved_position(j: Journal) -> None:
@@ -31,7 +32,10 @@ def test_cursors_are_listed_by_name(j: Journal, clock: Clock) -> None:
 
     listed = j.cursors()
 
-    assert listed == [SavedCursor("a", Cursor(0), "s", later), SavedCursor("b", Cursor(1), None, START)]
+    assert listed == [
+        SavedCursor("a", Cursor(0), "s", to_datetime(later)),
+        SavedCursor("b", Cursor(1), None, START_TIME),
+    ]
     assert isinstance(listed[0].cursor, Cursor)
 
 

@@ -12,7 +12,7 @@ Seen = list[tuple[Decimal, int, str, str, int]]
 
 
 def remember(seen: Seen, envelope: Envelope[Decimal]) -> Seen:
-    return [*seen, (envelope.data, envelope.sequence, envelope.op_id, envelope.actor, envelope.at)]
+    return [*seen, (envelope.data, envelope.sequence, envelope.op_id, envelope.actor, envelope.at_ns)]
 
 
 def test_envelope_is_the_same_at_append_and_at_replay(open_journal: Callable[..., Journal]) -> None:
@@ -21,7 +21,7 @@ def test_envelope_is_the_same_at_append_and_at_replay(open_journal: Callable[...
         j.append("s", Decimal(1), op_id="a", actor="ann")
         j.append_all("s", [("b", Decimal(2)), ("c", Decimal(3))], actor="bob")
         j.append_all("s", [("c", Decimal(3)), ("d", Decimal(4))], actor="bob")
-        expected = [(each.data, each.sequence, each.op_id, each.actor, each.at) for each in j.read("s")]
+        expected = [(each.data, each.sequence, each.op_id, each.actor, each.at_ns) for each in j.read("s")]
 
         assert len(expected) == 4
         assert j.load("s").state == expected

@@ -41,7 +41,7 @@ def test_event_keeps_its_time_actor_and_metadata(j: Journal, clock: Clock, at: o
     assert j.store.import_events([row(1, at=at, actor="bob", metadata={"ip": "::1", "$imported": "earlier"})]) == 1
 
     (event,) = j.read()
-    assert (event.at, event.actor, event.metadata) == (PAST, "bob", {"ip": "::1", "$imported": str(clock.now)})
+    assert (event.at_ns, event.actor, event.metadata) == (PAST, "bob", {"ip": "::1", "$imported": str(clock.now)})
     assert list(j.store.verify()) == []
 
 
@@ -52,7 +52,7 @@ def test_repeats_are_skipped_and_reducer_sees_the_rest(open_journal: Open) -> No
     assert j.store.import_events([row(1), row(2), row(1), row(3)]) == 3
     assert j.store.import_events([row(2, at=PAST + 1), row(4)]) == 1
 
-    assert [(each.data, each.at) for each in j.read()] == [(number, PAST) for number in (1, 2, 3, 4)]
+    assert [(each.data, each.at_ns) for each in j.read()] == [(number, PAST) for number in (1, 2, 3, 4)]
     assert j.load("ann").state == 10
 
 

@@ -10,6 +10,7 @@ import pytest
 
 import journal
 from journal import Accepted, EffectUnresolvedError, Intent, Journal, NotPerformed
+from journal._support.times import to_datetime
 from journal.errors import (
     CompactedCursorError,
     EffectPrunedError,
@@ -20,7 +21,7 @@ from journal.values import Cursor, Restored
 from tests.support.journals import accept, leave_failed, leave_open, phases
 from tests.support.peer import Peer
 from tests.support.provider import FileProvider
-from tests.support.stubs import START, Boom, Clock, RecordingLogger, Stub, unused
+from tests.support.stubs import START_TIME, Boom, Clock, RecordingLogger, Stub, unused
 from tests.support.threads import BlockingStub
 
 pytestmark = pytest.mark.lmdb
@@ -84,7 +85,7 @@ def test_only_backup_is_marked_restored(j: Journal, open_journal: Open, destinat
     info = open_journal(destination, readonly=True).admin.restored()
 
     assert info is not None
-    assert (info.head, info.at, info.confirmed_at) == (1, START, None)
+    assert (info.head, info.at, info.confirmed_at) == (1, START_TIME, None)
     assert len(info.restore_id) == 32
     assert j.admin.restored() is None
 
@@ -167,13 +168,13 @@ def test_each_restore_gets_a_new_id(j: Journal, open_journal: Open, tmp_path: Pa
     append(j, "a")
     j.store.backup(tmp_path / "backup")
 
-    heads = [journal.restore(tmp_path / "backup", tmp_path / name, clock=lambda: 7) for name in ("one", "two")]
+    heads = [journal.restore(tmp_path / "backup", tmp_path / name, clock=lambda: 7_000) for name in ("one", "two")]
 
     info = [open_journal(tmp_path / name).admin.restored() for name in ("backup", "one", "two")]
     assert heads == [1, 1]
     assert all(isinstance(head, Cursor) for head in heads)
     assert len({one.restore_id for one in info if one is not None}) == 3
-    assert [one.at for one in info if one is not None] == [START, 7, 7]
+    assert [one.at for one in info if one is not None] == [START_TIME, to_datetime(7_000), to_datetime(7_000)]
 
 
 def test_invalid_restore_creates_nothing(tmp_path: Path) -> None:
@@ -480,7 +481,7 @@ def test_confirmation_is_durable_and_idempotent(
     restored_journal.confirm_restored()
 
     assert info is not None
-    assert info.confirmed_at == at
+    assert info.confirmed_at == to_datetime(at)
     assert restored_journal.admin.restored() == info
     assert accept(restored_journal, "a") == Accepted("proof", "run")
     restored_journal.close()

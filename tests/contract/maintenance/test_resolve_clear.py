@@ -1,6 +1,7 @@
 """Tests for `resolve` and `clear_effect`."""
 
 from collections.abc import Callable
+from datetime import timedelta
 from types import SimpleNamespace
 from typing import Any
 
@@ -10,7 +11,7 @@ from journal import Accepted, EffectFailedError, EffectUnresolvedError, Intent, 
 from journal.errors import EffectConflictError, EffectInFlightError
 from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain, phases
 from tests.support.peer import Peer
-from tests.support.stubs import START, Clock, Stub, unused
+from tests.support.stubs import START_TIME, Clock, Stub, unused
 from tests.support.threads import BackgroundCall, BlockingStub, wait_until
 
 LEAVE: dict[str, Callable[[Journal, str], None]] = {
@@ -36,15 +37,19 @@ def position(j: Journal, key: Any) -> int:
 def test_resolve_records_outcome_and_reason(j: Journal, clock: Clock, phase: str, outcome: str) -> None:
     LEAVE[phase](j, "k")
     head = j.head()
-    clock.advance(9)
+    clock.advance(9_000)
 
     j.resolve("k", OUTCOMES[outcome], expected_position=position(j, "k"), reason="looked at their console")
 
     record, event = j.get_effect("k"), j.store.history("k")[-1]
     assert record is not None
-    assert (record.phase, record.position, record.last_at) == (outcome, head + 1, START + 9)
+    assert (record.phase, record.position, record.last_at) == (
+        outcome,
+        head + 1,
+        START_TIME + timedelta(microseconds=9),
+    )
     assert (event.phase, event.via, event.reason) == (outcome, "resolve", "looked at their console")
-    assert (event.position, event.at) == (head + 1, START + 9)
+    assert (event.position, event.at) == (head + 1, START_TIME + timedelta(microseconds=9))
     assert j.head() == head + 1
 
 
@@ -265,7 +270,7 @@ ALL = {**LEAVE, "accepted": accept}
 def test_cleared_effect_restarts_at_first_attempt(j: Journal, clock: Clock, phase: str) -> None:
     ALL[phase](j, "k")
     head = j.head()
-    clock.advance(4)
+    clock.advance(4_000)
 
     j.clear_effect("k", reason="sent by mail instead")
 
@@ -277,12 +282,12 @@ def test_cleared_effect_restarts_at_first_attempt(j: Journal, clock: Clock, phas
         "cleared",
         "sent by mail instead",
         head + 1,
-        START + 4,
+        START_TIME + timedelta(microseconds=4),
     )
     assert accept(j, "k", "new") == Accepted("new", "run")
     record = j.get_effect("k")
     assert record is not None
-    assert (record.attempts, record.first_at) == (1, START + 4)
+    assert (record.attempts, record.first_at) == (1, START_TIME + timedelta(microseconds=4))
 
 
 def test_clear_preserves_history(j: Journal) -> None:

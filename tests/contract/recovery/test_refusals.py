@@ -7,6 +7,7 @@ import pytest
 
 from journal import Accepted, Committed, EffectUnresolvedError, Intent, Journal, NotPerformed, Settled
 from journal._support.marks import INCONCLUSIVE, add_mark
+from journal._support.times import to_datetime
 from journal.testing import ManualClock
 from journal.values import EffectRecord
 from tests.support.stubs import Boom, RecordingLogger, Stub
@@ -74,7 +75,7 @@ def test_refusal_stops_recovery_until_the_end_of_its_grace_period(shop: Shop) ->
 
     assert settled.stopped is not None
     assert (reason_of(settled), settled.failed_permanently) == ("refusal-unconfirmed", 0)
-    assert settled.stopped.retry_at == shop.clock() + GRACE * SECOND
+    assert settled.stopped.retry_at == to_datetime(shop.clock() + GRACE * SECOND)
     assert "the customer has left" in str(settled.stopped)
 
 

@@ -4,6 +4,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
+from datetime import timedelta
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -12,10 +13,11 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal, Retry, RetryAfter
+from journal._support.times import to_datetime
 from journal.testing import ManualClock
 from tests.support.postgres import connect
 from tests.support.receipts import status_of, wait_until_stuck
-from tests.support.stubs import START, Boom, Stub, raising
+from tests.support.stubs import START, START_TIME, Boom, Stub, raising
 from tests.support.threads import BackgroundCall, BlockingStub, wait_until
 
 Open = Callable[..., Journal]
@@ -50,7 +52,7 @@ def test_recover_reports_the_end_of_the_delay(open_journal: Open, idempotent: An
     stop = j.recover(intents=Mailer(30, idempotent=idempotent).intents).stopped
 
     assert stop is not None
-    assert (stop.reason, stop.retry_at) == ("failed", START + 30 * 10**9)
+    assert (stop.reason, stop.retry_at) == ("failed", START_TIME + timedelta(seconds=30))
 
 
 def test_named_recover_stops_even_if_the_delay_fits_max_sleep(open_journal: Open) -> None:
@@ -61,7 +63,7 @@ def test_named_recover_stops_even_if_the_delay_fits_max_sleep(open_journal: Open
     stop = j.recover("receipts", intents=mailer.intents, max_sleep=90).stopped
 
     assert stop is not None
-    assert (stop.retry_at, len(mailer.called_at)) == (START + 10**9, 1)
+    assert (stop.retry_at, len(mailer.called_at)) == (START_TIME + timedelta(seconds=1), 1)
 
 
 def test_recover_reports_the_delay_of_a_lookup(open_journal: Open) -> None:
@@ -77,7 +79,7 @@ def test_recover_reports_the_delay_of_a_lookup(open_journal: Open) -> None:
     stop = j.recover(intents=lambda _: [intent]).stopped
 
     assert stop is not None
-    assert (stop.reason, stop.retry_at) == ("unresolved", START + 30 * 10**9)
+    assert (stop.reason, stop.retry_at) == ("unresolved", START_TIME + timedelta(seconds=30))
 
 
 def test_named_recover_does_not_sleep_for_the_delay_of_a_lookup(open_journal: Open) -> None:
@@ -90,7 +92,7 @@ def test_named_recover_does_not_sleep_for_the_delay_of_a_lookup(open_journal: Op
     stop = j.recover("receipts", intents=lambda _: [intent], max_sleep=2).stopped
 
     assert stop is not None
-    assert (stop.retry_at, len(find.calls)) == (START + 10**9, 1)
+    assert (stop.retry_at, len(find.calls)) == (START_TIME + timedelta(seconds=1), 1)
 
 
 @pytest.mark.slow
@@ -236,7 +238,7 @@ def test_cursor_of_recover_is_stuck_only_if_the_provider_refuses_again(open_jour
         j.recover("receipts", intents=lambda _: [intent])
         clock.advance(3600)
         status = status_of(Journal(j._handle))
-        assert (status.is_stuck, status.retry_at) == (is_stuck, clock())
+        assert (status.is_stuck, status.retry_at) == (is_stuck, to_datetime(clock()))
 
 
 @pytest.mark.slow

@@ -17,6 +17,7 @@ from journal._consumers.repairs.known_actions import KnownActions
 from journal._format.tables import DEFERRED_EVENTS, FAILED_EVENTS, RESOLVED_EVENTS, WAITING
 from journal._log.cursors import cursor_key, read_row
 from journal._storage import encode, scan_all
+from journal._support.times import to_datetime
 from recovery.halts import Halts
 from tests.contract.recovery.payroll import BY, HOUR, QUICK, Declined, Payroll
 from tests.support.async_adapter import blocking
@@ -139,7 +140,7 @@ def test_every_reader_keeps_a_retry_after(payroll: Payroll, clock: Clock, reader
     if reader == "recover":
         stop = payroll.recover().stopped
         assert stop
-        assert (stop.op_id, stop.retry_at) == ("ann 1", clock.now + HOUR * 10**9)
+        assert (stop.op_id, stop.retry_at) == ("ann 1", to_datetime(clock.now + HOUR * 10**9))
     else:
         with payroll.consumer(concurrency=1 if reader == "one worker" else 4):
             wait_until(lambda: payroll.log.named("recovery_settled") + payroll.log.named("recovery_stopped"))

@@ -5,6 +5,7 @@ The store takes no part in these decisions, so the tests use only LMDB. `test_re
 
 import json
 from collections.abc import Callable
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,7 @@ import pytest
 
 import journal
 from journal import Accepted, Intent, Uncertain
+from journal._support.times import to_datetime
 from tests.support.restores import Placed, Shop, clear, confirm_despite_gaps, deny, refuse
 
 Action = Callable[[Shop], None]
@@ -418,14 +420,14 @@ def test_second_confirmation_does_not_make_newer_events_look_up(shop: Shop) -> N
 
 
 def test_restored_reports_the_end_of_the_lookups(shop: Shop) -> None:
-    def look_up_until(seconds: int) -> int | None:
+    def look_up_until(seconds: int) -> datetime | None:
         shop.j.confirm_restored(without_logs=True, look_up_for=seconds)
         restored = shop.j.admin.restored()
         assert restored is not None
         return restored.look_up_until
 
     shop.lose()
-    assert look_up_until(60) == shop.clock() + 60 * 10**9
+    assert look_up_until(60) == to_datetime(shop.clock() + 60 * 10**9)
     assert look_up_until(0) is None
 
 

@@ -13,6 +13,7 @@ import pytest
 import journal
 from journal import Accepted, Committed, Intent, NotPerformed, Uncertain
 from journal._effects.after_restore import logged_effects, lost_attempts
+from journal._support.times import to_datetime
 from tests.support.restores import Placed, Shop, clear, deny, refuse
 from tests.support.threads import BackgroundCall
 
@@ -141,7 +142,7 @@ def test_window_can_end_and_be_reopened(shop: Shop) -> None:
 
     shop.lose()
     shop.j.confirm_restored(without_logs=True)
-    assert shop.j.admin.status().look_up_until == shop.clock() + WEEK * 10**9
+    assert shop.j.admin.status().look_up_until == to_datetime(shop.clock() + WEEK * 10**9)
     shop.clock.advance(WEEK - 1)
     shop.j.confirm_restored(without_logs=True)
     assert looks_up()

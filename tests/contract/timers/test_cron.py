@@ -24,7 +24,7 @@ def fired_ticks(j: Journal) -> list[str]:
 
 
 def move(clock: ManualClock, to: datetime) -> None:
-    clock.now = int(to.timestamp()) * 10**9
+    clock.now = to
 
 
 @pytest.mark.parametrize(

@@ -23,7 +23,7 @@ def test_each_timer_fires_at_its_own_time_and_can_set_the_next(path: Any, clock:
         j.execute(set_renewal, "plan", START + 30 * DAY, key="start")
         pass_time(j, clock, 70 * DAY, lambda: j.recover("billing", intents=renew))
         times = [*(event.at for event in j.read()), clock.now]
-    assert [(time - start) / 86_400e9 for time in times] == [30, 30, 60, 70]
+    assert [(time - start) / DAY for time in times] == [30, 30, 60, 70]
 
 
 def test_timer_that_a_second_recovery_fires_is_handled_before_time_moves_on(clock: ManualClock) -> None:

@@ -65,7 +65,7 @@ class Provider:
         self._in_transit: list[_Entry] = []
 
     def send(self, key: str, fate: Fate) -> str:
-        now = self._clock.now
+        now = self._clock()
         self.requests.append(fate)
         self._receive_late_requests(until=now)
         match fate:
@@ -88,7 +88,7 @@ class Provider:
         return status
 
     def look_up(self, key: str, lookup: Lookup) -> str | None:
-        self._receive_late_requests(until=self._clock.now)
+        self._receive_late_requests(until=self._clock())
         statuses = {entry.status for entry in self._ledger if entry.key == key}
         if lookup is Lookup.BLIND:
             return None
@@ -104,7 +104,7 @@ class Provider:
 
     def count_deliveries(self) -> int:
         """Let the remaining requests arrive, and return how often the effect has happened."""
-        self._receive_late_requests(until=self._clock.now + GRACE_SECONDS * SECOND)
+        self._receive_late_requests(until=self._clock() + GRACE_SECONDS * SECOND)
         return sum(entry.status == DELIVERED for entry in self._ledger)
 
     def _receive_late_requests(self, *, until: int) -> None:

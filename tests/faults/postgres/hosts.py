@@ -17,6 +17,7 @@ import pytest
 import journal
 from journal import Committed, EffectUnresolvedError, Intent, NotPerformed, Retry
 from journal._runtime.handle import import_postgres
+from tests.support.attempts import current_entry
 from tests.support.journals import sum_reducer
 from tests.support.postgres import connect
 from tests.support.processes import Child, receive_from_parent, send_to_parent
@@ -99,7 +100,7 @@ def two_mails(provider: FileProvider, pause: Callable[[], object], event: Commit
     def mail(key: str) -> int:
         if key == "unsent/1":
             pause()
-        if time.time_ns() >= (journal.current_attempt().not_after or 0):
+        if time.time_ns() >= current_entry().not_after:
             raise NotPerformed("the provider enforces the deadline")
         proof = provider.deliver(key)
         if key == "sent/1":

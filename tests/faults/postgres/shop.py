@@ -11,6 +11,7 @@ from typing import Any
 
 import journal
 from journal import Committed, Intent, Journal, NotPerformed, Retry, Transaction, current_attempt
+from tests.support.attempts import current_entry
 from tests.support.lines import append_line, read_lines
 from tests.support.processes import receive_from_parent, send_to_parent
 
@@ -18,7 +19,7 @@ ROUTES = ("saga", "command")
 """What decides to refund an order: `on_permanent_failure` after a decline, or a command that finds no stock."""
 KINDS = ("idempotent", "queryable", "blind")
 RUN_TIMEOUT_SECONDS = 3_600
-"""This never expires. It lets the provider tell from `Attempt.not_after` when the journal started an attempt."""
+"""This never expires."""
 RETRY = Retry(stuck_after=10_000, initial=0.5, maximum=0.5)
 LATENCY_SECONDS = 0.01
 
@@ -68,10 +69,7 @@ class Provider:
         return next((change[order.id] for change in reversed(changes) if order.id in change), "available")
 
     def send(self, action: str, order: Order) -> str:
-        attempt = current_attempt()
-        assert attempt.not_after is not None
-        started_at = attempt.not_after - RUN_TIMEOUT_SECONDS * 10**9
-        append_line(self.directory / "attempts", [action, order.id, started_at])
+        append_line(self.directory / "attempts", [action, order.id, current_entry().at])
         time.sleep(LATENCY_SECONDS)
         if order.kind == "idempotent" and self._knows_key():
             return action
@@ -81,7 +79,7 @@ class Provider:
                     raise NotPerformed("closed")
                 case "sold out":
                     raise DeclinedError
-        append_line(self.directory / "deliveries", [action, order.id, attempt.idempotency_key])
+        append_line(self.directory / "deliveries", [action, order.id, current_attempt().idempotency_key])
         return action
 
     def look_up(self, action: str, order: Order) -> str:

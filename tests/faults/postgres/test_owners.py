@@ -12,6 +12,7 @@ import pytest
 
 import journal
 from journal import Journal, current_attempt
+from journal._support.times import to_nanoseconds
 from journal.errors import EffectInFlightError
 from tests.faults.postgres import hosts
 from tests.faults.postgres.audit import Audit, Open
@@ -62,7 +63,9 @@ def test_late_request_of_a_silent_owner_is_not_duplicated(
 
     def call(key: str) -> Any:
         nonlocal now
-        now = j.store.history(key)[0].at + (hosts.RUN_TIMEOUT + hosts.GRACE) * 10**9 - key.endswith("early")
+        # The history rounds the start down, by up to 999 nanoseconds.
+        earliest_end = to_nanoseconds(j.store.history(key)[0].at) + (hosts.RUN_TIMEOUT + hosts.GRACE) * 10**9
+        now = earliest_end - 1 if key.endswith("early") else earliest_end + 999
         return j.effect(key, run=lambda: provider.deliver(key), reconcile=reconcile)
 
     def reconcile() -> int | None:

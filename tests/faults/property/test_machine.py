@@ -5,6 +5,7 @@ import os
 import random
 import shutil
 from collections.abc import Callable
+from datetime import datetime
 from typing import Any
 
 import pytest
@@ -19,6 +20,7 @@ from hypothesis.stateful import (
 )
 
 from journal import Accepted, AlreadyCommitted, Committed, Journal, JournalError, NotPerformed, Refused, Settled
+from journal._support.times import to_datetime
 from journal.testing.memory import memory_directory
 from tests.support.async_adapter import AsyncFacade
 from tests.support.processes import KILLED, Processes
@@ -150,7 +152,7 @@ def plain_operation(c: Any) -> tuple[Any, ...]:
     if isinstance(c, AlreadyCommitted):
         return (c.stream, c.sequence, c.position, c.op_id, c.actor)
     assert isinstance(c, Committed)
-    return (c.stream, c.sequence, c.position, c.op_id, c.actor, c.at, c.data, c.epoch, c.repeated)
+    return (c.stream, c.sequence, c.position, c.op_id, c.actor, c.at_ns, c.data, c.epoch, c.repeated)
 
 
 def plain_outcome(outcome: Any) -> tuple[Any, ...]:
@@ -174,7 +176,7 @@ def plain_event(event: Any) -> tuple[Any, ...]:
     """Return the specified fields of a model or journal event."""
     return (
         event.position,
-        event.at,
+        event.at if isinstance(event.at, datetime) else to_datetime(event.at),
         event.phase,
         None if event.phase == "cleared" else event.attempt,
         event.proof if event.phase == "accepted" else None,
@@ -725,7 +727,7 @@ class JournalMachine(RuleBasedStateMachine):
             assert (record is None) == (expected is None)
             if record is not None and expected is not None:
                 assert plain_record(record) == plain_record(expected)
-                assert record.first_at == expected.first_at
+                assert record.first_at == to_datetime(expected.first_at)
                 if expected.reason is not None and expected.phase in ("intent", "failed"):
                     assert record.reason == expected.reason
                     assert expected.phase == "failed" or record.error

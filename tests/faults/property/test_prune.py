@@ -14,6 +14,7 @@ from hypothesis import HealthCheck, given, settings, strategies as st
 import journal
 from journal import Accepted, EffectFailedError, EffectUnresolvedError, Journal, JournalError, NotPerformed, Uncertain
 from journal._retention import pruning
+from journal._support.times import to_nanoseconds
 from journal.errors import EffectPrunedError
 from tests.support.stubs import START, Boom, Stub
 
@@ -59,7 +60,7 @@ class JournalPair:
         self.other.close()
 
     def do(self, call: tuple[Any, ...]) -> None:
-        self.now += 1
+        self.now += 1_000
         name, *arguments = call
         if name == "reopen":
             self.close()
@@ -79,16 +80,16 @@ class JournalPair:
                 self.pruned.discard(arguments[0])
 
     def prune(self, age: int, kept: set[Any]) -> None:
-        before = self.now - age
+        before = self.now - age * 1_000
         due = {
             record.key
             for record in self.other.effects(phase="accepted")
-            if record.last_at < before and record.key not in kept | self.pruned
+            if to_nanoseconds(record.last_at) < before and record.key not in kept | self.pruned
         }
         steps = {
             entry.fields["key"]
             for entry in self.other.store.log()
-            if entry.kind == "durability/step" and entry.at < before
+            if entry.kind == "durability/step" and to_nanoseconds(entry.at) < before
         }
         count = self.one.store.prune_effects(settled_before=before, keep=lambda record: record.key in kept)
         assert count == len(due) + len(steps - self.pruned_steps)
@@ -97,7 +98,9 @@ class JournalPair:
         self.truncated |= {
             key
             for key in KEYS
-            if (events := self.other.store.history(key)) and events[-1].phase == "cleared" and events[-1].at < before
+            if (events := self.other.store.history(key))
+            and events[-1].phase == "cleared"
+            and to_nanoseconds(events[-1].at) < before
         }
 
     def check(self) -> None:

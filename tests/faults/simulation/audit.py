@@ -32,6 +32,7 @@ from journal._log.snapshots import StaleStateError
 from journal._runtime.singleflight import current_scope
 from journal._storage import EFFECTS, Decision, Pending, Row, read_restored, superseded
 from tests.faults.simulation.scheduler import SECOND
+from tests.support.attempts import current_entry
 
 if TYPE_CHECKING:
     from tests.faults.simulation.processes import Call, Process
@@ -345,11 +346,3 @@ def is_open(history: list[StoredEffectEvent]) -> bool:
         elif event.phase is FAILED and "Boom" not in (event.error or ""):
             attempts -= 1
     return attempts > 0
-
-
-def current_entry() -> StoredEffectEvent:
-    """Return the event for which `run` or `reconcile` was called."""
-    scope = current_scope.get()
-    assert scope is not None
-    assert scope.attempt is not None
-    return scope.attempt.entry

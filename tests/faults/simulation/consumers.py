@@ -12,7 +12,6 @@ from journal._consumers.progress.failures import FatalError
 from journal._format.records import INTENT, VIA_RECONCILE, OperationRecord, StoredEffectEvent
 from journal._log.cursors import read_cursor
 from journal._storage import Row
-from tests.faults.simulation.audit import current_entry
 from tests.faults.simulation.effects import STREAMS, EffectSimulation
 from tests.faults.simulation.processes import Call, Process, current_call
 from tests.faults.simulation.providers import Provider
@@ -20,6 +19,7 @@ from tests.faults.simulation.scheduler import pause
 from tests.faults.simulation.simulation import Events
 from tests.faults.simulation.tenants import ACTIONS, Tenants
 from tests.faults.simulation.waiting import CURSOR, Waiting
+from tests.support.attempts import current_entry
 from tests.support.stubs import Boom
 
 CATCH_UP_STEPS_MAX: Final = 5_000

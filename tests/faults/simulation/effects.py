@@ -20,7 +20,7 @@ from tests.faults.simulation.simulation import EFFECT_ERRORS, Events, Simulation
 from tests.support.stubs import Boom
 
 STREAMS: Final = ("orders", "mails")
-_identity: Final = attrgetter("stream", "op_id", "sequence", "at")
+_identity: Final = attrgetter("stream", "op_id", "sequence")
 
 
 class EffectSimulation(Simulation):
@@ -68,8 +68,10 @@ class EffectSimulation(Simulation):
 
     def _start_append(self, append: methodcaller) -> None:
         def check(results: list[Committed]) -> None:
-            stored = [_identity(self.audit.at(result.position).record) for result in results]
-            self.check(list(map(_identity, results)) == stored, "append returned a wrong result", results)
+            records = [self.audit.at(result.position).record for result in results]
+            stored = [(_identity(record), record.at) for record in records]
+            returned = [(_identity(result), result.at_ns) for result in results]
+            self.check(returned == stored, "append returned a wrong result", results)
 
         self.start("append", append, check, (journal.IdentityConflictError, journal.SequenceConflictError))
 

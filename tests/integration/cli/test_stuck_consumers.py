@@ -1,10 +1,10 @@
 """An operator unblocks consumers with only the commands that `journal status` prints."""
 
 import os
-import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -301,7 +301,7 @@ def test_hung_direct_effect_is_resolved_after_its_process_is_stopped(receipts: R
 
 def test_event_whose_intents_has_raised_for_a_week_is_parked(tmp_path: Path, terminal: Terminal) -> None:
     retry = journal.Retry(stuck_after=10**6, initial=365 * DAY, maximum=365 * DAY)
-    with journal.open(tmp_path, clock=ManualClock(time.time_ns() - 8 * DAY * 10**9)) as j:
+    with journal.open(tmp_path, clock=ManualClock(datetime.now(UTC) - timedelta(days=8))) as j:
         tenants = Tenants(j)
         tenants.deleted.add("ann")
         tenants.append("ann-1")

@@ -8,7 +8,6 @@ import itertools
 import socket
 import sqlite3
 import threading
-import time
 from collections.abc import Callable, Iterator
 from datetime import UTC, date, datetime, timedelta
 from functools import partial
@@ -504,7 +503,7 @@ def test_row_still_counts_after_a_late_retry_or_a_restore(
     with pytest.raises(Boom):
         payer(path, with_sqlite3, on_sqlite)(1, lambda: "first", Stub(Boom()))
 
-    clock = ManualClock(time.time_ns())
+    clock = ManualClock(datetime.now(UTC))
     clock.advance(timedelta(days=1_000))
     with journal.open(restored_path if is_restored else path, clock=clock) as j:
         result = j.run_effect(("pay", 1), lambda: with_sqlite3(on_sqlite, False, unused), idempotent="forever")

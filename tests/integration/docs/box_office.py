@@ -206,7 +206,7 @@ class BoxOffice(Workers):
         return {event.data["booking"] for event in self._events("overdue")}
 
     def _late_checkouts(self) -> list[Checkout]:
-        deadlines = {event.data["booking"]: event.at + HOLD_SECONDS * 10**9 for event in self._events("held")}
+        deadlines = {event.data["booking"]: event.at_ns + HOLD_SECONDS * 10**9 for event in self._events("held")}
         return [checkout for booking, checkout in self._checkouts.items() if checkout.sent_at >= deadlines[booking]]
 
     def _events(self, *types: str) -> list[journal.Committed]:

@@ -43,7 +43,7 @@ def test_comparison_reports_each_difference_but_not_a_charge_after_the_export(tm
                 j.effect(("charge", order), run=Mock(side_effect=LookupError), permanent=LookupError)
         j.effect(("mail", "fine"), run=lambda: "sent")
         clock.advance(timedelta(minutes=1))
-        exported_at = clock()
+        exported_at = clock.now
         j.effect(("charge", "later"), run=lambda: "receipt")
 
         differences = import_module("compare").compare(j, ["fine", "twice", "twice", "denied", "stray"], exported_at)

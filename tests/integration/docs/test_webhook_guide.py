@@ -10,6 +10,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -268,7 +269,7 @@ import sender
 
 def test_nothing_is_given_up_after_a_pause_of_four_days_and_a_minute_of_failures(endpoints: Endpoints) -> None:
     orders = [f"order-{number}" for number in range(10, 60)]
-    four_days_ago = ManualClock(time.time_ns() - 4 * 86_400 * 10**9)
+    four_days_ago = ManualClock(datetime.now(UTC) - timedelta(days=4))
     with journal.open(JOURNAL, clock=four_days_ago) as j:
         j.recover("deliver", intents=lambda _: [], start="end")
         j.admin.pause("deliver", actor="eve", reason="migration")

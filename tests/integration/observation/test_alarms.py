@@ -13,7 +13,7 @@ from journal import Committed, Intent, Journal, NotPerformed, Retry
 from journal.contrib.prometheus import JournalCollector
 from journal.testing import ManualClock
 from tests.support.cli import run, run_json
-from tests.support.stubs import Stub
+from tests.support.stubs import START_TIME, Stub
 from tests.support.tenants import ExpiredError, Tenants
 from tests.support.threads import BackgroundCall, BlockingStub, wait_until
 
@@ -28,7 +28,7 @@ class RefusedError(Exception):
 
 @pytest.fixture
 def clock() -> ManualClock:
-    return ManualClock(1_700_000_000 * 10**9)
+    return ManualClock(START_TIME)
 
 
 @pytest.fixture(params=["lmdb", "postgres"])
@@ -161,7 +161,7 @@ def test_large_records_hide_only_the_refusals_before_them(j: Journal) -> None:
 def test_pruned_successes_do_not_join_refusals_into_a_run(j: Journal, clock: ManualClock) -> None:
     sell(j, ["refused", "paid"] * 10)
     clock.advance(2 * DAY)
-    assert j.store.prune_effects(settled_before=clock.now)
+    assert j.store.prune_effects(settled_before=clock())
     assert not needs_operator(j)
 
 
@@ -290,7 +290,7 @@ def test_sender_with_one_dead_tenant_raises_no_alarm(j: Journal, clock: ManualCl
     def deliveries(event: Committed) -> list[Intent]:
         def post() -> None:
             if event.stream == "hooks/bob":
-                is_expired = (clock.now - event.at) / 1e9 >= 3 * DAY
+                is_expired = (clock.now - event.at).total_seconds() >= 3 * DAY
                 raise RefusedError("expired") if is_expired else ConnectionError("503")
 
         return [Intent(event.effect_key("post"), post, idempotent="forever", permanent=(RefusedError,))]

@@ -12,6 +12,7 @@ from prometheus_client import CollectorRegistry
 import journal
 from journal import Committed, Intent, Journal, NotPerformed
 from journal._consumers.progress import deferred
+from journal._support.times import to_datetime
 from journal.contrib.prometheus import JournalCollector
 from journal.errors import EffectFailedError
 from journal.testing import ManualClock
@@ -171,7 +172,10 @@ def test_error_of_several_lines_is_shown_on_one(j: Journal, location: Any) -> No
 def test_effect_of_a_host_whose_clock_is_ahead_has_not_started_in_the_future(postgres_url: str) -> None:
     clock = ManualClock()
     send = BlockingStub()
-    with journal.open(postgres_url, clock=clock) as j, journal.open(postgres_url, clock=ManualClock(clock())) as ui:
+    with (
+        journal.open(postgres_url, clock=clock) as j,
+        journal.open(postgres_url, clock=ManualClock(to_datetime(clock()))) as ui,
+    ):
         clock.advance(4)
         call = BackgroundCall(lambda: j.effect("mail", run=send))
         send.wait_until_entered()

@@ -1,7 +1,7 @@
 """An effect whose consumer will look it up needs no operator for an hour."""
 
-import time
 from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -28,7 +28,7 @@ PATIENT = Retry(stuck_after=1_000_000, initial=0.01, maximum=0.05)
 
 @pytest.fixture
 def clock() -> ManualClock:
-    return ManualClock(time.time_ns())
+    return ManualClock(datetime.now(UTC))
 
 
 @pytest.fixture(params=["lmdb", "postgres"])

@@ -10,6 +10,7 @@ import pytest
 import journal
 from journal import Committed, Intent, NotPerformed, Retry, RetryAfter
 from journal._operator.reports import waiting
+from journal._support.times import to_datetime
 from journal.testing import ManualClock
 from tests.support.stubs import raising
 from tests.support.tenants import BY, DAY, EAGER, ExpiredError, Tenants
@@ -49,7 +50,7 @@ def test_each_failed_event_is_listed_with_its_cause(tenants: Tenants, clock: Man
     assert (ann.op_id, ann.reason, ann.attempts, ann.behind, ann.is_stuck) == ("ann-1", "failed", 1, 2, False)
     assert (ann.key, ann.error) == (("ann", 1, "ann-1", "post"), "NotPerformed: 503 unavailable")
     assert ann.retry_at is not None
-    assert ann.retry_at > clock() + HOUR * 10**9
+    assert ann.retry_at > to_datetime(clock() + HOUR * 10**9)
     assert (bob.stream, bob.key, bob.reason, bob.behind) == ("bob", None, "error", 0)
     assert "KeyError" in str(bob.error)
     assert (status.op_id, status.key, status.reason, status.is_stuck) == ("ann-1", ann.key, "failed", False)

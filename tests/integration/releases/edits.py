@@ -22,5 +22,7 @@ EDITS: dict[str, list[Edit]] = {
         Edit("*.py", ".skipped", ".parked"),
         Edit("*.py", "skipped=", "position="),
         Edit("service.py", "reader.wait(0)", "reader.drain()"),
+        Edit("service.py", '"1").at\n', '"1").at_ns\n'),
+        Edit("events.py", "settled_before=clock.now", "settled_before=clock()"),
     ],
 }

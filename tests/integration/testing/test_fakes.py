@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -156,9 +157,15 @@ def test_proof_of_absence_rejects_requests_in_transit(monkeypatch: pytest.Monkey
     assert (provider.deliveries(), provider.requests()) == ({}, {"a": 1})
 
 
-def test_clock_rejects_a_float_start_time() -> None:
-    with pytest.raises(TypeError, match=r"time\.time_ns"):
-        ManualClock(1.5)  # type: ignore[arg-type]  # intentionally invalid
+@pytest.mark.parametrize("now, error", [(10**18, TypeError), (datetime.fromisoformat("2027-01-31"), ValueError)])
+def test_clock_rejects_a_start_that_is_not_an_aware_datetime(now: Any, error: type[Exception]) -> None:
+    with pytest.raises(error, match=r"datetime\.now\(UTC\)"):
+        ManualClock(now)
+
+
+def test_clock_converts_its_start_to_utc() -> None:
+    clock = ManualClock(datetime.fromisoformat("2027-01-31T03:00+01:00"))
+    assert clock.now.isoformat() == "2027-01-31T02:00:00+00:00"
 
 
 @pytest.mark.parametrize(
@@ -178,7 +185,7 @@ def test_records_use_the_manual_clock() -> None:
 
     assert isinstance(first, journal.Committed)
     assert isinstance(second, journal.Committed)
-    assert second.at - first.at == 1_500_000_000
+    assert second.at - first.at == timedelta(seconds=1.5)
 
 
 def test_fixtures_support_reconciling_an_effect(memory_journal: journal.Journal, fake_provider: FakeProvider) -> None:

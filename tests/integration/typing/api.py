@@ -177,7 +177,7 @@ def infer_read_models(j: Journal) -> None:
 
 
 def infer_envelopes() -> None:
-    envelope = journal.Envelope(data=Receipt("7"), sequence=1, op_id="1", actor="", at=0)
+    envelope = journal.Envelope(data=Receipt("7"), sequence=1, op_id="1", actor="", at_ns=0)
     assert_type(envelope.data, Receipt)
 
 

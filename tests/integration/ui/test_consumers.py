@@ -12,6 +12,7 @@ from prometheus_client import CollectorRegistry
 
 import journal
 from journal._consumers.repairs import cursor_actions
+from journal._support.times import to_nanoseconds
 from journal.contrib.prometheus import JournalCollector
 from journal.testing import ManualClock
 from tests.integration.ui.support import HOSTILE, mounted
@@ -181,7 +182,7 @@ def test_old_page_neither_dismisses_a_resolved_event_nor_runs_a_dismissed_one(tm
         form = {"action": "dismiss", "position": refused.position, "reason": "paid by hand"}
         assert client.post("dismiss", params={"key": json.dumps(refused.key)}, data=form).status_code == 409
 
-        form |= {"event": event.position, "position": status_of(j).parked[0].at}
+        form |= {"event": event.position, "position": to_nanoseconds(status_of(j).parked[0].at)}
         assert client.post("parked?name=payouts", data=form).status_code == 303
         assert client.post("parked?name=payouts", data=form | {"action": "run-parked"}).status_code == 409
         assert "Its event was dismissed" in client.get("effect", params={"key": json.dumps(refused.key)}).text
@@ -195,7 +196,12 @@ def test_retry_does_not_revive_an_event_that_is_dismissed_just_before_its_commit
         payouts.closed.clear()
         admin = j.admin
         admin.resolve(event.effect_key("pay"), journal.NotPerformed("closed"), actor="bob", reason="reopened")
-        form = {"action": "run-parked", "event": event.position, "position": status_of(j).parked[0].at, "reason": "x"}
+        form = {
+            "action": "run-parked",
+            "event": event.position,
+            "position": to_nanoseconds(status_of(j).parked[0].at),
+            "reason": "x",
+        }
         by = {"actor": "eve", "reason": "paid by hand"}
         races.before(cursor_actions, "commit", lambda: admin.dismiss_event("payouts", event.position, **by))
 
@@ -283,7 +289,7 @@ def test_forms_refuse_another_origin_a_missing_reason_and_a_second_submission(tm
             assert [client.post(url, data=form).status_code for _ in range(2)] == [303, 409]
 
         check("consumer?name=receipts", action="park", position=1)
-        check("parked?name=receipts", action="run-parked", event=1, position=status_of(j).parked[0].at)
+        check("parked?name=receipts", action="run-parked", event=1, position=to_nanoseconds(status_of(j).parked[0].at))
         check('cursor?name="receipts"&to=2', action="move", position=1)
 
         assert [each.action for each in status_of(j).actions] == ["park", "retry", "move"]

@@ -6,7 +6,7 @@ import re
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -78,7 +78,7 @@ def test_operator_resolves_the_effect_that_blocks_a_consumer_and_its_lag_falls(p
         expect(page.locator("#events")).to_contain_text("Consumer receipts is blocked at this event")
         expect(page.locator(".payload")).to_have_text('"bob@example.org"')
         _, event, _ = j.read("orders")
-        stored_at = datetime.fromtimestamp(event.at // 10**9, UTC)
+        stored_at = event.at
         expect(page.locator("#events header time")).to_have_text(re.compile(rf"{stored_at:%Y-%m-%d %H:%M:%S}\.\d+ UTC"))
         page.get_by_role("link", name="mail").click()
         page.get_by_label("It happened").check()

@@ -253,7 +253,7 @@ def test_times_come_from_the_server_unless_a_clock_is_given(postgres_url: str) -
 
     with journal.open(postgres_url) as j:
         j.append("s", 2, op_id="2")
-        assert [committed.at for committed in j.read()] == [7, pytest.approx(tomorrow, abs=3_600e9)]
+        assert [committed.at_ns for committed in j.read()] == [7, pytest.approx(tomorrow, abs=3_600e9)]
 
 
 def test_creation_is_logged_once_without_the_password(postgres_url: str, caplog: pytest.LogCaptureFixture) -> None:

@@ -24,6 +24,7 @@ from journal._backends.lmdb import locking
 from journal._backends.lmdb.format import DECODE_ERRORS, POSITION_MAX, is_valid, with_checksum
 from journal._codec.text import format_second
 from journal._support import files
+from journal._support.times import to_datetime
 from journal.errors import CorruptRecordError, JournalBusyError
 
 FILE_NAMES: Final = ("mirror.0", "mirror.1")
@@ -89,7 +90,7 @@ class Mark(NamedTuple):
     @property
     def time(self) -> str:
         """The time of the commit, for a message."""
-        return f"{format_second(self.at)} UTC"
+        return f"{format_second(to_datetime(self.at))} UTC"
 
 
 class Frame(NamedTuple):

@@ -18,7 +18,7 @@ from tests.support.lines import read_lines
 def check_nothing_lost(site: MirrorSite, provider: Provider) -> None:
     with journal.open(site.journal, readonly=True) as j:
         events = list(j.read(STREAM))
-        lost = site.seen() - {(event.position, event.at, event.op_id) for event in events}
+        lost = site.seen() - {(event.position, event.at_ns, event.op_id) for event in events}
         assert not lost, f"lost events: {sorted(lost)}"
         check_cursor(site, provider, j, events)
     check_order(site)

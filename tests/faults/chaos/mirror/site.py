@@ -60,7 +60,7 @@ class MirrorSite(Site):
 
     def add_seen(self, event: Committed) -> None:
         """Record that an event was acknowledged or read. Unlike a line, a file's name cannot be cut short by a kill."""
-        (self._seen / f"{event.position} {event.at} {event.op_id}").touch()
+        (self._seen / f"{event.position} {event.at_ns} {event.op_id}").touch()
 
     def seen(self) -> set[tuple[int, int, str]]:
         names = [path.name.split(" ", 2) for path in self._seen.iterdir()]

@@ -74,7 +74,7 @@ class Operator:
         elif key.endswith(shop.MAIL):
             *_, intent = (event for event in journal.store.history(key) if event.phase == "intent")
             pids = dict(read_lines(self._site.directory / "owners.jsonl"))
-            mail = UncertainMail(key, pids[intent.owner], intent.at / 1e9, record.last_at / 1e9)
+            mail = UncertainMail(key, pids[intent.owner], intent.at.timestamp(), record.last_at.timestamp())
             self.uncertain_mails.add(mail)
             if now > mail.started_at + RUN_TIMEOUT + GRACE:  # Until then, the request could still arrive.
                 outcome = Accepted(receipts[0]) if receipts else NotPerformed("not in the provider's record")

@@ -14,6 +14,7 @@ from journal import NotPerformed, Retry, RetryAfter, current_attempt
 from journal.errors import JournalBusyError, JournalClosedError, JournalUnavailableError
 from tests.faults.chaos.provider import DeclinedError, Request
 from tests.faults.chaos.site import Site
+from tests.support.attempts import current_entry
 from tests.support.lines import append_line
 from tests.support.threads import TIMEOUT_SECONDS
 
@@ -45,7 +46,7 @@ class ShopSite(Site):
     def send(self, action: str, key: str, text: str = "", *, is_idempotent: bool = False) -> str:
         """Send the request of the running effect, and return the provider's receipt."""
         attempt = current_attempt()
-        not_after = (attempt.not_after or 0) / 1e9
+        not_after = current_entry().not_after / 1e9
         request = Request(
             action,
             attempt.idempotency_key,

@@ -1,6 +1,7 @@
 """A shop that charges for each order, with or without a handler for permanent failures."""
 
 from collections.abc import Sequence
+from datetime import datetime
 
 import journal
 from journal import Committed, EffectFailedError, Intent, current_attempt
@@ -31,7 +32,7 @@ class World:
         has_seen_failure: Whether the journal has received a permanent failure, and has had the time to record it.
     """
 
-    def __init__(self, order: str, now: int, script: Sequence[str]) -> None:
+    def __init__(self, order: str, now: datetime, script: Sequence[str]) -> None:
         self.order = order
         self.clock = ManualClock(now)
         self.provider = Provider(self.clock, memory_seconds=WINDOW_SECONDS + GRACE_SECONDS)
@@ -93,7 +94,7 @@ class Shop:
         self._cancelled: set[str] = set()
         self._journal = journal.open(
             location,
-            clock=lambda: self._world.clock.now,
+            clock=lambda: self._world.clock(),  # noqa: PLW0108 - each order has another world
             logger=RecordingLogger(),
             uncertain_after_grace=route == "saga",
         )

@@ -6,11 +6,11 @@ from contextvars import Context
 from typing import TYPE_CHECKING, Any, Final
 
 from journal import NotPerformed, Refused, Transaction
-from tests.faults.simulation.audit import current_entry
 from tests.faults.simulation.processes import Call, current_call
 from tests.faults.simulation.providers import Declined, Provider
 from tests.faults.simulation.scheduler import SECOND, pause
 from tests.faults.simulation.shop.plans import Key, Step
+from tests.support.attempts import current_entry
 
 if TYPE_CHECKING:
     from tests.faults.simulation.shop.workload import ShopSimulation

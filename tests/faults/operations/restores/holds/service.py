@@ -3,7 +3,7 @@
 import contextlib
 import itertools
 from collections.abc import Callable, Iterator
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from functools import partial
 from pathlib import Path
 
@@ -61,7 +61,7 @@ class Service(Shop):
         """Send a request under a new key."""
         self.clock.advance(1)
         key = next(self._keys)
-        renews_at = datetime.fromtimestamp(self.clock.now // 10**9, UTC) + TERM
+        renews_at = self.clock.now.replace(microsecond=0) + TERM
         self.requests[key] = lambda: self.j.execute(COMMANDS[command], stream, renews_at, key=key)
         self.requests[key]()
 
