@@ -42,6 +42,8 @@ Start reading at `protocol`. It uses these modules:
     evidence            decides what an exception proves
     outcomes            records a success or a failure
     lookups             asks the provider about an attempt that has no outcome
+    probes              has the cases of a lookup that only arise after a restore
+    lookup_outcomes     records what a lookup has found, or leaves the effect open
     permanent_failures  finds an earlier `permanent` exception, which changes what a lookup's answer means
     handlers            decides whether a permanent failure goes to the intent's `on_permanent_failure`
     giving_up           decides whether `give_up_if` or `give_up_after` forbids another attempt, and records that
