@@ -34,6 +34,9 @@ _SEARCHED_PAGES_MAX: Final = 40
 _LARGE_PAGE_BYTES: Final = 1_000_000
 """A page of the log with more bytes of events than this ends the search for an event's effects."""
 
+_Link = tuple[int, bytes]
+"""The position of an event, and the key of one of its effects."""
+
 
 class BrowsedEvent(msgspec.Struct, frozen=True):
     """An event with its commands and first effects. `record` is `None` if it was erased, or has a `problem`.
@@ -71,7 +74,7 @@ def event_page(reader: Reader, stream: str, through: int) -> tuple[list[BrowsedE
     position = reader.last_operation(stream, through)
     while position and len(rows) < _PAGE_EVENTS and free_bytes > 0:
         rows += reader.read_records([position])
-        free_bytes -= len(getattr(rows[-1].record, "payload", b""))
+        free_bytes -= _payload_bytes(rows[-1])
         position = reader.last_operation(stream, position - 1)
     hidden = read_epoch(reader, stream).hidden_through
     return _events(reader, rows, hidden, _EFFECTS_MAX), position if position > hidden else None
@@ -127,51 +130,71 @@ def _start_of(item: EffectRecord | EventCommand) -> tuple[datetime, int]:
 
 def _events(reader: Reader, rows: list[Row], hidden: int, effects_max: int) -> list[BrowsedEvent]:
     shown = [row for row in rows if row.position > hidden]
-    keys, incomplete = _find_effect_keys(reader, sorted(row.position for row in shown))
+    keys, complete_from = _find_effect_keys(reader, sorted(row.position for row in shown))
     return [
-        _event(reader, row, list(keys[row.position]), effects_max, may_miss_effects=row.position in incomplete)
+        _event(reader, row, keys[row.position], effects_max, may_miss_effects=row.position < complete_from)
         for row in shown
     ]
 
 
-def _find_effect_keys(reader: Reader, positions: list[int]) -> tuple[dict[int, dict[bytes, None]], set[int]]:
-    """Return the keys of the effects of the events at some sorted positions, and the events that may have others.
+def _find_effect_keys(reader: Reader, positions: list[int]) -> tuple[dict[int, list[bytes]], int]:
+    """Return the keys of the effects of the events at some sorted positions, and `complete_from` of `_search_log`.
 
     No index leads from an event to an effect whose key the application chose freely. However, most effects are
     recorded soon after their event, and those that have not succeeded are few.
     """
-    keys: dict[int, dict[bytes, None]] = {position: {} for position in positions}
+    links, complete_from = _search_log(reader, positions)
+    for table in (_storage.OPEN, _storage.PHASES):
+        unsuccessful = reader.scan(table, _storage.prefix_end(table), _storage.PAGE_RECORDS)
+        links += _links_in(unsuccessful)
 
-    def collect(rows: list[Row]) -> None:
-        for row in rows:
-            if isinstance(row.record, StoredEffectEvent) and row.record.event_position in keys:
-                keys[row.record.event_position][row.record.key] = None
+    keys: dict[int, list[bytes]] = {position: [] for position in positions}
+    for position, key in dict.fromkeys(links):  # An effect has several records.
+        if position in keys:
+            keys[position].append(key)
+    return keys, complete_from
 
+
+def _search_log(reader: Reader, positions: list[int]) -> tuple[list[_Link], int]:
+    """Read a limited number of the log's pages after some sorted positions, and return the effects in them.
+
+    Also return `complete_from`, the position after which the whole log was read. An earlier event may have effects in
+    a part that was left out.
+    """
     head = reader.head()
+    links: list[_Link] = []
     searched_through = 0
-    last_gap = 0
+    complete_from = 0
     free_pages = _SEARCHED_PAGES_MAX
     for index, position in enumerate(positions):
         if position > searched_through + 1:
-            last_gap = position
+            complete_from = position
         searched_through = max(searched_through, position)
         # Each event leaves a share for the later ones, whose effects may be anywhere else in the log.
-        for _ in range(free_pages // (len(positions) - index)):
-            page = reader.read_log(searched_through, _storage.PAGE_RECORDS) if searched_through < head else []
-            if not page:
-                searched_through = max(searched_through, head)
+        share = free_pages // (len(positions) - index)
+        for _ in range(share):
+            if searched_through >= head:
                 break
-            collect(page)
+            page = reader.read_log(searched_through, _storage.PAGE_RECORDS)
+            if not page:
+                searched_through = head
+                break
+            links += _links_in(page)
             searched_through = page[-1].position
             free_pages -= 1
-            if sum(len(getattr(row.record, "payload", b"")) for row in page) > _LARGE_PAGE_BYTES:
+            if sum(map(_payload_bytes, page)) > _LARGE_PAGE_BYTES:
                 break
     if searched_through < head:
-        last_gap = head
+        complete_from = head
+    return links, complete_from
 
-    for table in (_storage.OPEN, _storage.PHASES):
-        collect(reader.scan(table, _storage.prefix_end(table), _storage.PAGE_RECORDS))
-    return keys, {position for position in positions if position < last_gap}
+
+def _links_in(rows: list[Row]) -> list[_Link]:
+    return [(row.record.event_position, row.record.key) for row in rows if isinstance(row.record, StoredEffectEvent)]
+
+
+def _payload_bytes(row: Row) -> int:
+    return len(getattr(row.record, "payload", b""))
 
 
 def _event(reader: Reader, row: Row, keys: list[bytes], effects_max: int, *, may_miss_effects: bool) -> BrowsedEvent:
