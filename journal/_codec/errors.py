@@ -39,6 +39,10 @@ class TypeMismatchError(Exception):
     """Raised when valid JSON does not match the declared type."""
 
 
+class AmbiguousClassError(TypeMismatchError):
+    """Raised when an event fits several classes with its stored name. The text names the upcast that it needs."""
+
+
 def format_path(path: Path) -> str:
     """Format a path as `$.lines[0].total`. Hide map keys that do not look like field names, such as addresses."""
     text = "$"

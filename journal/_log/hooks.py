@@ -24,7 +24,7 @@ from journal._log.schemas import Schema
 from journal._log.streams import Epoch
 from journal._log.tag_declarations import DeclaredTag, SeenTags, Tag, declare_tags
 from journal._support.generics import T
-from journal._support.marks import FROM_VALIDATE, REFUSED_EVENT, add_mark
+from journal._support.marks import REFUSED_EVENT
 from journal._support.redaction import error_text
 from journal._support.sizes import STREAM_BYTES_MAX
 from journal.errors import InvalidOperationError, OperationRefusedError, Refused
@@ -270,11 +270,7 @@ class Hooks:
         ref = (stream, op_id, None)
         if self._validate is not None:
             arguments = self._decode(stream, payload, state)
-            try:
-                result = self.call(ref, "validate", self._validate, *arguments)
-            except InvalidOperationError as error:
-                add_mark(error, FROM_VALIDATE)
-                raise
+            result = self.call(ref, "validate", self._validate, *arguments)
             if result is not None and result is not True:
                 raise TypeError(
                     f"validate must raise to reject an event and otherwise return None, not {type(result).__name__}"

@@ -14,11 +14,12 @@ from typing import Any, Final
 import msgspec
 
 from journal._codec.encoding import encode_json
+from journal._codec.errors import AmbiguousClassError
 from journal._codec.fields import lacks_field
 from journal._codec.names import CLASS_FIELD, Name, StoredNames, without_class_name
 from journal._codec.payloads import Codec, TypeMismatchError, ValueRejectedError, decode_json
 from journal._codec.shapes import DeclaredShape, shapes_of
-from journal._support.marks import HAS_ADVICE, UNREADABLE_EVENT, add_mark, has_mark
+from journal._support.marks import HAS_ADVICE, UNREADABLE_EVENT, add_mark
 from journal._support.redaction import error_text
 from journal._support.sizes import VALUE_BYTES_MAX
 from journal.errors import CorruptRecordError, InvalidOperationError
@@ -158,7 +159,7 @@ class Schema:
             invalid = InvalidOperationError(envelope.stream, envelope.op_id, str(error), envelope.position)
             if not isinstance(error, _UpcastRaisedError):
                 add_mark(invalid, UNREADABLE_EVENT)
-            if has_mark(error, HAS_ADVICE):
+            if isinstance(error, AmbiguousClassError):
                 add_mark(invalid, HAS_ADVICE)
             raise invalid from cause
         except msgspec.DecodeError as error:
