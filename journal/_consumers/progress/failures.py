@@ -95,22 +95,7 @@ def next_failure(
     is_waiting = waits_for_restore(cause) or grace_ends_at is not None
     is_exhausted = not is_waiting and not retry.allows(count)
     is_stuck = previous.is_stuck or isinstance(cause, StuckError) or is_exhausted
-    error = error_of(cause)
-    if error is not None and has_mark(error, CHANGED):  # Only an operator can help, and no record has this error.
-        failure = ConsumerFailure(count, is_stuck=True, error=error_text(error, ctx.redact), reason="changed")
-    elif isinstance(cause, Stop) and cause.key is not None:
-        reason: str = "restored" if waits_for_restore(cause) else cause.reason
-        if _unresolved_reason(cause) == "uncertain":
-            reason = NEEDS_OUTCOME
-        failure = ConsumerFailure(count, is_stuck, key=encode_key(cause.key), reason=reason)
-        if _unresolved_reason(cause) in _FAILED_LOOKUPS:  # A failed lookup leaves the effect's record as it was.
-            failure = replace(failure, error=getattr(error, "error", None) or "it didn't answer in time")
-    else:
-        failure = ConsumerFailure(count, is_stuck, error=None if error is None else error_text(error, ctx.redact))
-        if error is not None and has_mark(error, UNHANDLED_REFUSAL):
-            failure = replace(failure, reason=NEEDS_HANDLER)
-        elif is_refused_by_hold(cause):
-            failure = replace(failure, reason="restored")
+    failure = _with_cause(ctx, ConsumerFailure(count, is_stuck), cause)
     delay = retry.delay(count, ctx.random())
     if grace_ends_at is not None:  # Earlier rounds are still useful, because they find a request that arrives late.
         delay = min(delay, max(0, grace_ends_at - ctx.now()) / 1e9)
@@ -118,6 +103,30 @@ def next_failure(
         delay = max(delay, (cause.delay_ends_at - ctx.now()) / 1e9)
         failure = replace(failure, not_before=cause.delay_ends_at)
     return failure, delay
+
+
+def _with_cause(ctx: Context, failure: ConsumerFailure, cause: Stop | Exception) -> ConsumerFailure:
+    """Add the reason and the effect's key to a failure, and also the error unless the effect's record has it."""
+    error = error_of(cause)
+    if error is not None and has_mark(error, CHANGED):  # Only an operator can help, and no record has this error.
+        return replace(failure, is_stuck=True, error=error_text(error, ctx.redact), reason="changed")
+
+    if isinstance(cause, Stop) and cause.key is not None:
+        reason: str = "restored" if waits_for_restore(cause) else cause.reason
+        if _unresolved_reason(cause) == "uncertain":
+            reason = NEEDS_OUTCOME
+        if _unresolved_reason(cause) in _FAILED_LOOKUPS:  # A failed lookup leaves the effect's record as it was.
+            failure = replace(failure, error=getattr(error, "error", None) or "it didn't answer in time")
+        return replace(failure, key=encode_key(cause.key), reason=reason)
+
+    if error is None:
+        return failure
+    failure = replace(failure, error=error_text(error, ctx.redact))
+    if has_mark(error, UNHANDLED_REFUSAL):
+        return replace(failure, reason=NEEDS_HANDLER)
+    if is_refused_by_hold(cause):
+        return replace(failure, reason="restored")
+    return failure
 
 
 def waits_for_restore(cause: Stop | Exception) -> bool:
