@@ -12,7 +12,7 @@ Path = tuple[object, ...]
 
 CLEAR_TEXT_PROBLEM: Final = "would be stored in clear text"
 CLEAR_TEXT_ADVICE: Final = (
-    "pass the secret in an argument that the effect names in exclude=, or use a plain str to store it anyway"
+    "leave the secret out, for example with pydantic's Field(exclude=True), or use a plain str to store it anyway"
 )
 
 _FIELD_NAME: Final = re.compile(r"[A-Za-z_]{1,40}\d?")

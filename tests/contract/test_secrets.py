@@ -49,7 +49,7 @@ class Team:
     ],
 )
 def test_declared_secret_is_rejected_before_anything_runs(annotation: Any, location: str) -> None:
-    with pytest.raises(TypeError, match="exclude=") as caught:
+    with pytest.raises(TypeError, match="exclude=True") as caught:
         journal.open(":memory:", events=annotation)
     assert location in str(caught.value)
     with pytest.raises(TypeError, match="clear text"):
@@ -72,7 +72,7 @@ def test_declared_secret_is_rejected_before_anything_runs(annotation: Any, locat
 )
 def test_undeclared_secret_is_rejected_with_its_path(annotation: Any, value: Any, location: str) -> None:
     with journal.open(":memory:", events=annotation) as j:
-        with pytest.raises(InvalidOperationError, match="exclude=") as caught:
+        with pytest.raises(InvalidOperationError, match="exclude=True") as caught:
             j.append("s", value, op_id="1")
         assert j.head() == 0
 
