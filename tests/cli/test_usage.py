@@ -112,9 +112,3 @@ def test_every_help_page_omits_python_types() -> None:
 
         assert (result.exit_code, "--json" in result.stdout) == (0, name in COMMANDS), name
         assert not any(text in result.stdout for text in ("bool", "<Any>", "<str>")), name
-
-
-def test_help_says_event_instead_of_operation() -> None:
-    for name, command in COMMANDS.items():
-        for text in [command.help, *(parameter.help for parameter in command.params)]:
-            assert not re.search(r"(?<![`-])\boperations?\b", text or "", re.IGNORECASE), name

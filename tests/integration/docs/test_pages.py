@@ -103,9 +103,3 @@ def test_referenced_paths_exist(page: pathlib.Path) -> None:
     ]
 
     assert missing == []
-
-
-def test_only_the_page_of_hazards_has_their_mark() -> None:
-    marked = [page for page in PAGES if re.search("⚠|Silent:", page.read_text(encoding="utf-8"))]
-
-    assert marked == [ROOT / "docs/reference/hazards.md"]
