@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from journal._codec.text import one_line
 from journal._log.cursors import EFFECT_KINDS, READ_MODEL_KINDS, RECOVER_KIND
 from journal._operator.reports import labels
-from journal._operator.reports.cursor_advice import BREAKER_NOTICE, paragraphs_of
+from journal._operator.reports.cursor_advice import BREAKER_NOTICE, FIXABLE_REASONS, paragraphs_of
 from journal._operator.reports.cursors import consumer_state
 from journal._operator.reports.holds import RELEASE_WARNING, blocking_holds
 from journal._operator.reports.waiting import describe_blocked
@@ -21,9 +19,6 @@ from journal.cli.status.holds import release_command
 from journal.cli.status.report import Report, format_moment, shorten
 from journal.cli.tables import Prose
 from journal.values.admin import Pause
-
-_FIXABLE: Final = ("failed", "error", "conflict", "changed", "orphaned", "skipped")
-"""The stop reasons for which we suggest both retrying and parking the event."""
 
 
 def print_stopped(report: Report, cursor: CursorStatus, pause: Pause | None = None) -> None:
@@ -127,13 +122,13 @@ def _print_retry_commands(report: Report, cursor: CursorStatus) -> None:
     can_retry = _has_retry_loop(cursor) and not cursor.is_paused
     if cursor.retry_at is not None:
         print_paragraph("To end the delay early:", f"{retry} --reason 'the limit was raised'")
-    elif can_retry and cursor.reason in (*_FIXABLE, "resolved"):
+    elif can_retry and cursor.reason in (*FIXABLE_REASONS, "resolved"):
         print_paragraph("To retry now:", f"{retry} --reason fixed")
 
 
 def _print_park_commands(report: Report, cursor: CursorStatus) -> None:
     has_crashed_in_effect = cursor.reason == "crashing" and cursor.key is not None
-    has_failed = has_crashed_in_effect or cursor.reason in (*_FIXABLE, "uncertain", "unresolved")
+    has_failed = has_crashed_in_effect or cursor.reason in (*FIXABLE_REASONS, "uncertain", "unresolved")
     if not has_failed or not cursor.position or cursor.kind in READ_MODEL_KINDS:
         return
     is_already_parked = any(event.position == cursor.position for event in cursor.parked)
