@@ -116,7 +116,13 @@ def write_payment_history(path: pathlib.Path) -> None:
         clock.advance(300)
         [record] = j.effects(phase="uncertain")
         outcome = journal.Accepted({"id": "ch_4821"}, "resolve")
-        j.resolve(("charge", 7), outcome, expected_position=record.position, reason="found in the bank's statement")
+        j.admin.resolve(
+            ("charge", 7),
+            outcome,
+            expected_position=record.position,
+            actor="ann",
+            reason="found in the bank's statement",
+        )
 
 
 def terminal(command: str, directory: str, columns: int) -> str:

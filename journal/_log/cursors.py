@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable
 from typing import Final
 
+import msgspec
 from msgspec.structs import replace
 
 from journal import _storage
@@ -17,7 +17,7 @@ from journal._log.streams import check_cursor, check_not_compacted, cursor_reads
 from journal._support.sizes import STREAM_BYTES_MAX
 from journal._support.times import to_datetime
 from journal.errors import CorruptRecordError
-from journal.values import Cursor, SavedCursor
+from journal.values import Cursor
 from recovery import Settled
 
 RECOVER_KIND: Final = "recover"
@@ -28,6 +28,15 @@ READ_MODEL_KIND: Final = "read_model"
 """The kind of a cursor whose checkpoint the library itself keeps, as it does for `sql.ReadModel`."""
 READ_MODEL_KINDS: Final = ("project", READ_MODEL_KIND)
 """The kinds of cursors that only follow a checkpoint in another database."""
+
+
+class SavedCursor(msgspec.Struct, frozen=True):
+    """A named cursor. `stream` is `None` if it reads all streams, and `at` is when it last changed."""
+
+    name: str
+    cursor: Cursor
+    stream: str | None
+    at: int
 
 
 def save_cursor(ctx: Context, name: str, cursor: int, stream: str | None) -> Steps[None]:
@@ -84,7 +93,8 @@ def _check_stream_change(name: str, saved_stream: str | None, new: CursorRow) ->
     others = "all streams" if new.stream is None else f"stream {new.stream!r}"
     raise ValueError(
         f"cursor {name!r} belongs to stream {saved_stream!r}, so it would skip earlier events of {others}. "
-        "Use a new name. If you want to start again from the first event, call delete_cursor()."
+        "Use a new name. If you want to start again from the first event, delete the cursor with "
+        "j.admin.move_cursor(name, None, ...)."
     )
 
 
@@ -108,8 +118,8 @@ def next_revision(row: CursorRow | None, now: int) -> int:
     return max(row.revision + 1, now) if row else now
 
 
-def _log_move(name: str, old: CursorRow | None, cursor: int | None) -> Steps[None]:
-    """Log that a cursor was moved or deleted, if it belonged to a consumer."""
+def _log_move(name: str, old: CursorRow | None, cursor: int) -> Steps[None]:
+    """Log that a cursor was moved, if it belonged to a consumer."""
     if old is None:
         return
     had_consumer = old.kind or old.owner or old.failure
@@ -131,19 +141,6 @@ def read_cursor(reader: _storage.Reader, name: str) -> Cursor:
 def read_row(reader: _storage.Reader, name: str) -> CursorRow | None:
     """Read the row of a saved cursor, if it exists."""
     return _storage.read_value(reader, cursor_key(name), CursorRow)
-
-
-def delete_cursor(name: str, check: Callable[[_storage.Reader, str], None]) -> Steps[None]:
-    """Delete a saved cursor if it exists, unless `check` raises."""
-    key = cursor_key(name)
-
-    def decide(reader: _storage.Reader, _: object) -> _storage.Write:
-        check(reader, name)
-        return _storage.Write(rows=[(key, None)], space_class=_storage.SpaceClass.CLEANUP)
-
-    stored = yield from Read(lambda reader: next(iter(reader.scan(key, key + b"\x00", 1)), None))  # even if corrupt
-    yield _storage.Decision(decide)
-    yield from _log_move(name, _decode_if_intact(stored), None)
 
 
 def cursor_key(name: str) -> bytes:

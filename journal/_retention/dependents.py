@@ -13,10 +13,9 @@ from journal._effects.duplicates import read_duplicates
 from journal._effects.reading import checked_record, effect_key_of
 from journal._format import records
 from journal._format.records import StoredEffectEvent
-from journal._log.cursors import read_row
+from journal._log.cursors import SavedCursor, read_row
 from journal._storage import Reader, Row
 from journal.errors import InvalidCompactionError
-from journal.values import SavedCursor
 
 DUPLICATE: Final = (
     "has happened twice, or succeeded after it was recorded as failed; "

@@ -13,11 +13,10 @@ from journal._core import requests
 from journal._core.validation import check_function, check_time
 from journal._effects import reading as effect_reading
 from journal._format.records import ACCEPTED, CLEARED, PrunedRecord, StepRecord, StoredEffectEvent
-from journal._log.cursors import read_cursors
+from journal._log.cursors import SavedCursor, read_cursors
 from journal._retention import dependents
 from journal._retention.history import read_versions
 from journal.errors import JournalFullError
-from journal.values import SavedCursor
 
 _Prunable = _storage.Row[StoredEffectEvent] | _storage.Row[StepRecord]
 

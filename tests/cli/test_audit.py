@@ -137,7 +137,7 @@ def test_overtaken_effect_matches_its_intent(tmp_path: Path) -> None:
     def send() -> str:
         record = j.get_effect("mail-7")
         assert record is not None
-        j.resolve("mail-7", journal.Uncertain(), expected_position=record.position, reason="by hand")
+        j.admin.resolve("mail-7", journal.Uncertain(), expected_position=record.position, actor="ann", reason="by hand")
         return "msg-1"
 
     log = tmp_path / "log.jsonl"
@@ -227,7 +227,7 @@ def write_every_record_kind(j: journal.Journal) -> None:
     for _ in range(2):  # The second call fails in reconcile.
         with pytest.raises(EffectUnresolvedError):
             j.effect("charge", run=lambda: 1 / 0, reconcile=lambda: 1 / 0)
-    j.resolve("charge", journal.Uncertain(), expected_position=j.head(), reason="by telephone")
+    j.admin.resolve("charge", journal.Uncertain(), expected_position=j.head(), actor="ann", reason="by telephone")
     j.recover(intents=lambda _committed: [journal.Intent(("mail", 1), run=decline, reconcile=not_found)])
     j.effect(("mail", 1), run=lambda: "message-1", reconcile=not_found)
     j.clear_effect(("mail", 1), reason="it came back")

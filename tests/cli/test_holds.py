@@ -28,7 +28,7 @@ def live(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Journal]:
 @contextlib.contextmanager
 def confirmed() -> Iterator[Journal]:
     with journal.open("copy", grace=0) as j:
-        j.confirm_restored(logs=[LOG])
+        j.admin.confirm_restored(logs=[LOG], actor="ann", reason="restored")
         yield j
 
 

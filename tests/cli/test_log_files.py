@@ -76,7 +76,7 @@ def test_transported_log_passes_the_audit_and_protects_its_effect(log: bytes, tr
 
     assert run(*AUDIT, KEPT).exit_code == 0
     with journal.open("copy", grace=0) as j:
-        j.confirm_restored(logs=[KEPT])
+        j.admin.confirm_restored(logs=[KEPT], actor="ann", reason="restored")
         assert isinstance(j.effect(KEY, run=lambda: "sent again"), journal.Uncertain)
 
 

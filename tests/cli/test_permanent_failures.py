@@ -15,7 +15,7 @@ def test_true_decline_needs_no_operator(tmp_path: Path) -> None:
     with closing(shop):
         shop.work()
         shop.work(after=600)
-        effect = shop.admin.effect("charge")
+        effect = shop.admin.describe_effect("charge")
         assert effect is not None
         assert "a lookup has yet to rule out an earlier success" in str(effect.cause)
         assert not shop.admin.status().needs_operator
@@ -63,7 +63,7 @@ def test_success_behind_a_permanent_failure_can_be_recorded(tmp_path: Path) -> N
     shop = RefusedShop(tmp_path, found=None, has_lookup=False)
     with closing(shop):
         shop.work_until_looked_up()
-        effect = shop.admin.effect("charge")
+        effect = shop.admin.describe_effect("charge")
         assert effect is not None
         assert (effect.record.reason, effect.may_have_happened) == ("permanent", True)
 

@@ -133,7 +133,7 @@ def test_dry_run_offers_no_way_to_allow_a_changed_command(live: Journal) -> None
     live.effect("wage", run=str)
     with journal.open("copy") as restored:
         restored.execute(pay, "ann", key="may")
-        restored.confirm_restored(logs=[LOG])
+        restored.admin.confirm_restored(logs=[LOG], actor="ann", reason="restored")
 
     listed = run(*CONFIRM, "--dry-run").stdout
 
@@ -162,8 +162,10 @@ def test_replayed_resolution_needs_at_if_its_retry_has_paid(live: Journal) -> No
     deny_payout(live)
     attempt_payout(live)
     with journal.open("copy", grace=0) as j:
-        j.confirm_restored(logs=[LOG])
-        j.delete_cursor("payouts")  # Otherwise the effect waits for its consumer, and isn't part of any group.
+        j.admin.confirm_restored(logs=[LOG], actor="ann", reason="restored")
+        j.admin.move_cursor(
+            "payouts", None, actor="ann", reason="retired"
+        )  # Otherwise the effect waits for its consumer, and isn't part of any group.
         (effect,) = j.admin.attention()
         assert j.admin.resolve_all([effect.record.position], journal.NotPerformed("checked"), **SIGNED).changed == 0
     denial = ("--not-performed", "--reason", "checked")
@@ -185,7 +187,7 @@ def test_replayed_resend_of_a_stream_leaves_out_a_logged_success(live: Journal) 
     attempt_payout(live)
 
     with journal.open("copy", grace=0) as j:
-        j.confirm_restored(logs=[LOG])
+        j.admin.confirm_restored(logs=[LOG], actor="ann", reason="restored")
         change = j.admin.resend_stream("payouts", "payouts", **SIGNED)
 
     assert (change.events, change.left) == (0, 1)
@@ -388,7 +390,7 @@ def test_logs_that_end_before_the_backup_cause_a_warning(live: Journal, caplog: 
 
     assert losses("first", "last") == [("lines", 2, 2)]
     with journal.open("copy") as j:
-        j.confirm_restored(logs=[LOG], max_missing=1)
+        j.admin.confirm_restored(logs=[LOG], max_missing=1, actor="ann", reason="restored")
     assert "old_logs_incomplete" in caplog.text
 
 
@@ -409,7 +411,7 @@ def test_status_lists_the_effects_that_are_missing_since_the_restore(live: Journ
         for order in range(12)
     }
     with journal.open("copy", grace=0) as j:
-        j.confirm_restored(logs=[LOG])
+        j.admin.confirm_restored(logs=[LOG], actor="ann", reason="restored")
         j.effect(("charge", 0), run=lambda: "again", reconcile=lambda: "found")
     del keys['["charge",0]']
 
@@ -436,7 +438,7 @@ def test_imported_time_is_not_taken_for_the_time_of_the_backup(live: Journal, is
     with journal.open("copy", grace=0) as j:
         if is_erased:  # The time of the import is then unknown, so the window counts as closed.
             j.admin.erase_stream("b", **SIGNED)
-        j.confirm_restored(logs=[LOG])
+        j.admin.confirm_restored(logs=[LOG], actor="ann", reason="restored")
         assert bool(j.recover(intents=intents).stopped) == is_erased
 
 
@@ -709,5 +711,5 @@ def test_location_in_the_line_of_a_creation_is_not_taken_for_a_record(tmp_path: 
 
     assert run("audit", "logs", tmp_path / name, log).exit_code == 0
     with journal.open(tmp_path / "copy") as j:
-        j.confirm_restored(logs=[log])
+        j.admin.confirm_restored(logs=[log], actor="ann", reason="restored")
         assert j.admin.status().lost_effects == 1

@@ -44,7 +44,7 @@ def test_each_event_continues_with_its_own_found_result(copy: str) -> None:
         return [Intent(("mail", event.op_id), run=lambda: "sent again", reconcile=lambda: f"mail-{event.op_id}")]
 
     with journal.open(copy) as j:
-        j.confirm_restored(without_logs=True)
+        j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
         j.append_all("orders", [(order, {}) for order in "xbc"])
         j.recover("mails", intents=mails, start="beginning", on_uncertain="continue")
     assert run("resolve", copy, '["mail","x"]', "--as-found", "--reason", "checked").exit_code == 0
@@ -65,7 +65,7 @@ def test_effects_without_a_name_are_counted_until_redone_and_decided_together(
 
     send_all(live)
     with journal.open(copy) as j:
-        j.confirm_restored(logs=[tmp_path / "old.log"])
+        j.admin.confirm_restored(logs=[tmp_path / "old.log"], actor="ann", reason="restored")
     assert "Missing since the restore (3)" in run("status", copy).stdout
     with journal.open(copy) as j:
         send_all(j)
@@ -98,7 +98,7 @@ def test_logged_success_can_be_resolved_as_not_performed(tmp_path: Path) -> None
     copy = tmp_path / "copy"
     payouts = RestoredPayouts(tmp_path, copy)
     with journal.open(copy) as j:
-        j.confirm_restored(logs=[payouts.log])
+        j.admin.confirm_restored(logs=[payouts.log], actor="ann", reason="restored")
         payouts.recover(j)
     answer = ["--not-performed", "undone", "--reason", "checked"]
 
@@ -118,7 +118,7 @@ def test_logged_success_can_be_resolved_as_not_performed(tmp_path: Path) -> None
 @pytest.mark.usefixtures("live")
 def test_erased_result_cannot_be_accepted(copy: str) -> None:
     with journal.open(copy) as j:
-        j.confirm_restored(without_logs=True)
+        j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
         j.effect("x", run=lambda: "sent", reconcile=lambda: "found")
         j.admin.erase_effect("x", actor="ann", reason="request")
     assert "no found result" in run("resolve", copy, "x", "--as-found", "--reason", "checked").stderr
@@ -127,8 +127,8 @@ def test_erased_result_cannot_be_accepted(copy: str) -> None:
 @pytest.mark.usefixtures("live")
 def test_status_shows_the_window_until_it_ends(copy: str) -> None:
     with journal.open(copy) as j:
-        j.confirm_restored(without_logs=True)
+        j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     assert "new effects are looked up" in run("status", copy).stdout
     with journal.open(copy) as j:
-        j.confirm_restored(without_logs=True, look_up_for=0)
+        j.admin.confirm_restored(without_logs=True, look_up_for=0, actor="ann", reason="restored")
     assert "are looked up" not in run("status", copy).stdout

@@ -655,7 +655,7 @@ def test_sync_api_on_loop_thread_raises(path: Path) -> None:
                 j.unfinished,
                 j.effects,
                 lambda: j.clear_effect("k", reason="r"),
-                lambda: j.resolve("k", Uncertain(), expected_position=1, reason="r"),
+                lambda: j.admin.resolve("k", Uncertain(), expected_position=1, actor="ann", reason="r"),
                 lambda: j.recover(intents=unused()),
                 lambda: j.save_cursor("c", 0),
                 lambda: j.cursor("c"),

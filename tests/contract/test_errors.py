@@ -81,7 +81,7 @@ def conflict_of_guarantee(j: Journal) -> None:
 
 def conflict_of_position(j: Journal) -> None:
     leave_open(j, ("mail", 7))
-    j.resolve(("mail", 7), journal.Uncertain(), expected_position=99, reason="r")
+    j.admin.resolve(("mail", 7), journal.Uncertain(), expected_position=99, actor="ann", reason="r")
 
 
 def in_flight(j: Journal) -> None:

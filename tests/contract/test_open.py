@@ -164,7 +164,7 @@ METHODS: dict[str, Callable[[Journal], Any]] = {
     "unfinished": lambda j: j.unfinished(),
     "effects": lambda j: list(j.effects()),
     "history": lambda j: j.store.history("k"),
-    "resolve": lambda j: j.resolve("k", journal.Uncertain(), expected_position=1, reason="r"),
+    "resolve": lambda j: j.admin.resolve("k", journal.Uncertain(), expected_position=1, actor="ann", reason="r"),
     "clear_effect": lambda j: j.clear_effect("k", reason="r"),
     "prune_effects": lambda j: j.store.prune_effects(settled_before=1, keep=unused()),
     "recover": lambda j: j.recover(0, intents=unused()),

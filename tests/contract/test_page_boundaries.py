@@ -182,7 +182,7 @@ def test_rewritten_file_has_every_row(j: Journal, method: str) -> None:
     getattr(j.store, method)()
 
     assert [event.op_id for event in j.read("orders")] == NAMES
-    assert [cursor.name for cursor in j.cursors()] == NAMES
+    assert [cursor.name for cursor in j.admin.consumers()] == NAMES
     assert list(j.store.verify()) == []
 
 
@@ -197,7 +197,7 @@ def test_restored_backup_has_every_row(j: Journal, tmp_path: Path, monkeypatch: 
 
     with journal.open(tmp_path / "restored") as restored:
         assert [event.op_id for event in restored.read("orders")] == NAMES
-        assert [cursor.name for cursor in restored.cursors()] == NAMES
+        assert [cursor.name for cursor in restored.admin.consumers()] == NAMES
 
 
 @pytest.mark.not_on("win32", reason="Windows has no mirror")
@@ -215,7 +215,7 @@ def test_restored_mirror_has_every_row(tmp_path: Path, monkeypatch: pytest.Monke
 
     with journal.open(tmp_path / "restored") as restored:
         assert [event.op_id for event in restored.read("orders")] == NAMES
-        assert [cursor.name for cursor in restored.cursors()] == NAMES
+        assert [cursor.name for cursor in restored.admin.consumers()] == NAMES
 
 
 def test_recovery_runs_the_effect_of_every_event(j: Journal) -> None:
@@ -254,12 +254,12 @@ def test_repeated_move_clears_every_row_of_the_first(tmp_path: Path, monkeypatch
     monkeypatch.setattr(transfer, "copy", copy)
     with journal.open(source) as j:
         for name in NAMES:
-            j.delete_cursor(name)
+            j.admin.move_cursor(name, None, actor="ann", reason="retired")
 
     move(source, target)
 
     with journal.open(target) as j:
-        assert list(j.cursors()) == []
+        assert list(j.admin.consumers()) == []
 
 
 def test_reader_is_behind_if_an_event_follows_pages_of_other_records(j: Journal) -> None:

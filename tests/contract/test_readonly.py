@@ -47,7 +47,9 @@ WRITES: dict[str, Callable[[Journal, Any], Any]] = {
     "effect failed": lambda j, called: j.effect("failed", run=called, reconcile=called),
     "run_effect": lambda j, called: j.run_effect("new", called),
     "step": lambda j, called: j.step("new", called),
-    "resolve": lambda j, called: j.resolve("open", Uncertain(), expected_position=_position(j, "open"), reason="r"),
+    "resolve": lambda j, called: j.admin.resolve(
+        "open", Uncertain(), expected_position=_position(j, "open"), actor="ann", reason="r"
+    ),
     "clear_effect": lambda j, called: j.clear_effect("accepted", reason="r"),
     "prune_effects": lambda j, called: j.store.prune_effects(settled_before=2**63 - 1, keep=called),
     "save_cursor": lambda j, called: j.save_cursor("c", 2),

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 import journal
+from tests.support.cursors import delete_running_cursor
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
 
 pytestmark = pytest.mark.not_on("win32", reason="a signal does not end a wait there")
@@ -15,6 +16,7 @@ pytestmark = pytest.mark.not_on("win32", reason="a signal does not end a wait th
 SCRIPT = """
 import sys, threading, time
 import journal
+from tests.support.cursors import delete_running_cursor
 
 is_charging, is_interrupted = threading.Event(), threading.Event()
 
@@ -31,7 +33,7 @@ with (
     j.append("orders", {}, op_id="7")
     is_charging.wait()
     try:
-        j.delete_cursor("mail")
+        delete_running_cursor(j, "mail")
         time.sleep(600)
     finally:
         is_interrupted.set()
@@ -71,8 +73,8 @@ def test_two_projections_that_end_send_at_most_one_signal(
             j.projection("sales", apply=len, checkpoint=lambda: 0, stop_process=stop_process) as sales,
             j.projection("stock", apply=len, checkpoint=lambda: 0, stop_process=stop_process) as stock,
         ):
-            j.delete_cursor("sales")
-            j.delete_cursor("stock")
+            delete_running_cursor(j, "sales")
+            delete_running_cursor(j, "stock")
             wait_until(lambda: sales.done() and stock.done())
 
     with journal.open(":memory:") as j, pytest.raises(ValueError, match="deleted while in use"):

@@ -202,4 +202,4 @@ def test_logs_with_only_the_notice_of_a_crash_do_not_confirm_a_restore(shop: Sho
     log.write_text(intent.replace("effect_intended", "effect_unresolved reason='owner-dead'") + "\n")
 
     with pytest.raises(ValueError, match="no info lines"):
-        shop.j.confirm_restored(logs=[log])
+        shop.j.admin.confirm_restored(logs=[log], actor="ann", reason="restored")

@@ -181,7 +181,7 @@ def test_logs_cover_the_changes_of_tags(tmp_path: Path, caplog: pytest.LogCaptur
     journal.restore(tmp_path / "backup", tmp_path / "restored")
 
     with caplog.at_level(logging.WARNING), journal.open(tmp_path / "restored") as j:
-        j.confirm_restored(logs=[log])
+        j.admin.confirm_restored(logs=[log], actor="ann", reason="restored")
 
     assert "journal_restored" in caplog.text
     assert "old_logs_incomplete" not in caplog.text

@@ -2,15 +2,30 @@
 
 import itertools
 from collections.abc import Callable
+from unittest import mock
 
 import pytest
 
 from journal import Committed, Intent, Journal
+from journal._consumers.progress import ownership
+from journal._log.cursors import read_cursors
 from journal.errors import InvalidCursorError
+from tests.support.async_adapter import blocking
 
 
 def append(j: Journal, op_id: str) -> int:
     return int(j.append("s", {}, op_id=op_id).position)
+
+
+def saved_cursors(j: Journal) -> list[tuple[str, int, str | None]]:
+    """Return the name, position and stream of each saved cursor. No public call shows a cursor's own stream."""
+    return [(saved.name, saved.cursor, saved.stream) for saved in read_cursors(j._store)]
+
+
+def delete_running_cursor(j: Journal, name: str) -> None:
+    """Delete the cursor of a running consumer, as `move_cursor` does if it takes the consumer's process for dead."""
+    with mock.patch.object(ownership, "is_running", return_value=False):
+        blocking(j).admin.move_cursor(name, None, actor="ann", reason="retired", force=True)
 
 
 def check_valid(j: Journal, cursor: int, *, unread: list[str]) -> None:
@@ -19,7 +34,7 @@ def check_valid(j: Journal, cursor: int, *, unread: list[str]) -> None:
     assert [each.op_id for each in itertools.islice(j.follow(after=cursor), len(unread))] == unread
     j.save_cursor("checked", cursor)
     j.wait_for_cursor("checked", cursor, timeout=0)
-    j.delete_cursor("checked")
+    j.admin.move_cursor("checked", None, actor="ann", reason="retired")
     _check_recovery(j, cursor, unread)
 
 

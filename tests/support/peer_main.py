@@ -259,7 +259,7 @@ def fork_use(path: str, *, provider: str) -> None:
         "vacuum": j.store.vacuum,
         "reindex": j.store.reindex,
         "restored": j.admin.restored,
-        "confirm_restored": lambda: j.confirm_restored(without_logs=True),
+        "confirm_restored": lambda: j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored"),
         "read, from before": lambda: list(operations),
         "effects, from before": lambda: list(effects),
         "verify": lambda: list(j.store.verify()),

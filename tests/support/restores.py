@@ -96,13 +96,13 @@ class Shop:
 def confirm_despite_gaps(j: journal.Journal, logs: list[Path], **options: Any) -> int:
     """Confirm like an operator who has no more files: at once, or with the number in the error. Return that number."""
     try:
-        j.confirm_restored(logs=logs, without_logs=not logs, **options)
+        j.admin.confirm_restored(logs=logs, without_logs=not logs, **options, actor="ann", reason="restored")
     except ValueError as error:
         advice = re.search(r"max_missing=(\d+)", str(error))
         if advice is None:
             raise
         missing = int(advice[1])
-        j.confirm_restored(logs=logs, max_missing=missing, **options)
+        j.admin.confirm_restored(logs=logs, max_missing=missing, **options, actor="ann", reason="restored")
         return missing
     return 0
 
@@ -114,7 +114,7 @@ def refuse(*_: object) -> None:
 def deny(shop: Shop) -> None:
     record = shop.j.get_effect("k")
     assert record is not None
-    shop.j.resolve("k", NotPerformed("no"), expected_position=record.position, reason="checked")
+    shop.j.admin.resolve("k", NotPerformed("no"), expected_position=record.position, actor="ann", reason="checked")
 
 
 def clear(shop: Shop) -> None:

@@ -12,7 +12,6 @@ A "pause" applies to the whole cursor. It trips the fence of the running events,
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable, Container, Iterable
 from typing import Final
 
@@ -22,17 +21,15 @@ from msgspec.structs import asdict, replace
 from journal import _storage
 from journal._codec.keys import decode_key
 from journal._consumers.progress import deferred
-from journal._core.requests import Context, Log, Steps
+from journal._core.requests import Log, Steps
 from journal._core.rows import get_all
 from journal._effects import ledger
 from journal._format.packing import name_key
 from journal._format.records import ACCEPTED, ActionRow, CursorRow, StoredEffectEvent, shown_action
 from journal._format.tables import CURSOR_ACTIONS
-from journal._log import cursors
 from journal._log.cursors import cursor_key, next_revision, read_row
 from journal._log.streams import read_epochs
 from journal._support.times import to_datetime
-from journal.errors import CorruptRecordError
 from journal.values.admin import CursorAction
 
 Change = tuple[*tuple[ActionRow, ...], CursorRow | None]
@@ -281,29 +278,6 @@ def log_line(name: str, action: ActionRow) -> Log:
     """Return the log line for an action that was stored."""
     fields = {field: getattr(action, field) for field in _LOGGED}
     return Log("info", "cursor_action", {"consumer": name, "action_at": action.at, **fields})
-
-
-def delete_cursor(ctx: Context, name: str) -> Steps[None]:
-    """Delete a saved cursor.
-
-    For a cursor of `recover`, also store an action. Without any trace of the cursor, the next call with its name could
-    take the journal for new, and start again at the beginning.
-    """
-    cursor_key(name)  # Reject an invalid name before the commit.
-
-    def choose(reader: _storage.Reader) -> Change | None:
-        row = None
-        with contextlib.suppress(CorruptRecordError):
-            row = read_row(reader, name)
-        if row is None or row.kind != cursors.RECOVER_KIND:
-            return None
-        check_deletable(reader, name)
-        action = ActionRow(action="delete", actor="program", reason="delete_cursor()", at=ctx.now())
-        return replace(action, previous=row.cursor), None
-
-    if not (yield from commit(name, choose, None, {})):
-        yield from cursors.delete_cursor(name, check_deletable)
-    yield from deferred.delete_void_rows(name)
 
 
 def erase_reasons(

@@ -36,15 +36,14 @@ def tell_consumer(
     reader: _storage.Reader,
     before: StoredEffectEvent,
     resolution: StoredEffectEvent,
-    actor: str | None,
+    actor: str,
     indexes: cursor_actions.Indexes,
     *,
     resend: bool,
 ) -> _storage.Write:
     """Return the write to commit with the record `resolution`. Its `Write.answer` is the new action, if there is one.
 
-    `before` is the effect's previous record. `actor` is the operator, or `None` if the program has resolved the effect.
-    With `resend`, the event's retry is queued too.
+    `before` is the effect's previous record. With `resend`, the event's retry is queued too.
     """
     name = resolution.consumer
     if resend:
@@ -60,9 +59,9 @@ def tell_consumer(
     will_retry = not ledger.is_final(before) and cursor_actions.holds_event(reader, before, indexes)
     failed = deferred.read_failure(reader, name, row, resolution.event_position)
     is_in_delay = resolution.at < (failed.retry_at if failed else row.active_at)
-    is_settled_by_operator = actor is not None and ledger.is_final(resolution)
+    is_settled = ledger.is_final(resolution)
     renews_retry = resend and last is not None and last.action == "retry"
-    if will_retry and not (is_in_delay or is_settled_by_operator or renews_retry):
+    if will_retry and not (is_in_delay or is_settled or renews_retry):
         return _storage.Write()
 
     # The consumer may have passed this event without having saved its cursor yet. If it saved after this commit, it
@@ -72,8 +71,8 @@ def tell_consumer(
     if is_in_delay:
         woken = replace(woken, active_at=resolution.at)
     rows = [(cursor_key(name), _storage.encode(woken))]
-    # A permanent failure has also kept the event's later effects from running. A program can finish that work itself.
-    leaves_work = actor is not None and (resolution.phase is records.FAILED or ledger.is_permanent(before))
+    # A permanent failure has also kept the event's later effects from running.
+    leaves_work = resolution.phase is records.FAILED or ledger.is_permanent(before)
     is_unread = last is None and not deferred.has_passed(reader, name, row, resolution.event_position)
     is_resend_in_group = row.read_through is not None and last is not None and last.action == "retry"
     if is_unread or (is_resend_in_group and not leaves_work):
@@ -82,7 +81,7 @@ def tell_consumer(
             rows.append((deferred.row_key(RESOLVED_EVENTS, name, resolution.event_position), b""))
         return _storage.Write(rows=rows)
 
-    if actor is None or not leaves_work:
+    if not leaves_work:
         return _storage.Write()
     action = _action_for_resolution(reader, row, resolution, last, actor=actor, resend=resend)
     if action is None:

@@ -79,10 +79,10 @@ def resolve(
     expected_position: Any,
     reason: Any,
     *,
+    actor: str,
     resend: bool = False,
-    actor: str | None = None,
 ) -> Steps[None]:
-    """Record an effect's outcome. See `Journal.resolve`, and `Admin.resolve`, which passes an `actor`."""
+    """Record an effect's outcome. See `Admin.resolve`."""
     reason = check_reason(reason)
     if not ctx.store.owner:
         raise JournalUsageError(ctx.store.location)
@@ -98,13 +98,13 @@ def resolve(
 
 def check_resolve(ctx: Context, key: Any, outcome: Any, expected_position: Any, *, resend: bool) -> Steps[None]:
     """Raise the error that `Admin.resolve` would raise now, and write nothing."""
-    # Any actor selects the rules for an operator. Its name is not stored, because the write is discarded.
+    # The actor and the reason are not stored, because the write is discarded.
     decision = yield from _plan(ctx, key, outcome, expected_position, "", resend=resend, actor="preview")
     yield from Read(lambda reader: decision.decide(reader, {}))
 
 
 def _plan(
-    ctx: Context, key: Any, outcome: Any, expected_position: Any, reason: str, *, resend: bool, actor: str | None = None
+    ctx: Context, key: Any, outcome: Any, expected_position: Any, reason: str, *, resend: bool, actor: str
 ) -> Steps[Decision]:
     """Check the arguments of `resolve`, and return its decision for the effect's current state."""
     check_bool(resend, "resend")
@@ -151,7 +151,7 @@ def _plan(
     if phase is FAILED:
         return Decision(partial(_unless_succeeded, key, state, decision))
     if record.phase == "accepted":
-        return Decision(partial(_if_correctable, key, state, actor, decision))
+        return Decision(partial(_if_correctable, key, state, decision))
     return decision
 
 
@@ -160,7 +160,7 @@ def _telling_consumer(
     write: Write,
     before: StoredEffectEvent,
     entry: StoredEffectEvent,
-    actor: str | None,
+    actor: str,
     *,
     resend: bool,
 ) -> Decision:
@@ -179,12 +179,11 @@ def _telling_consumer(
     return Decision(decide)
 
 
-def _if_correctable(key: Any, state: Row, actor: str | None, decision: Decision, reader: Reader, cache: Any) -> Write:
+def _if_correctable(key: Any, state: Row, decision: Decision, reader: Reader, cache: Any) -> Write:
     """Apply a decision that replaces a result, if an operator is correcting an earlier resolution of an `Intent`."""
     record = state.record
     is_resolved_intent = record.via is VIA_RESOLVE and record.event_position != 0
-    # Nothing records whether `intents` has used a result, so only an operator may take the risk.
-    is_correctable = is_resolved_intent and actor is not None and record.proof != ERASED
+    is_correctable = is_resolved_intent and record.proof != ERASED
     if not is_correctable:
         raise EffectConflictError(key, _IS_ACCEPTED, record_of(state))
     return decision.decide(reader, cache)

@@ -225,7 +225,7 @@ def _awaited_by(store: Store, name: str, own: list[StoredEffectEvent], indexes: 
 
 
 def effect(store: Store, key: Any, now: int, indexes: Indexes) -> EffectDetail | None:
-    """Return an effect's details, or `None` if the key is new. See `Admin.effect`."""
+    """Return an effect's details, or `None` if the key is new. See `Admin.describe_effect`."""
     state = read_state(store, encode_key(key))
     if state is None or record_of(state) is None:
         return None

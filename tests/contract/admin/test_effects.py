@@ -133,15 +133,15 @@ def test_correction_cannot_change_the_outcome(j: Journal, admin: Admin, outcome:
         admin.resolve("mail", outcome, expected_position=j.store.history("mail")[-1].position, **BY)
 
 
-def test_check_resolve_raises_like_resolve_and_changes_nothing(open_journal: Callable[..., Journal]) -> None:
+def test_dry_run_raises_like_resolve_and_changes_nothing(open_journal: Callable[..., Journal]) -> None:
     with open_journal() as j:
         pass_uncertain_mail(j, Stub(TimeoutError()))
         accept(j, "charge")
     admin = open_journal(readonly=True).admin
 
-    admin.check_resolve("mail", LOST, resend=True)
+    admin.resolve("mail", LOST, resend=True, actor="preview", reason="preview", dry_run=True)
     with pytest.raises(EffectConflictError, match="is accepted"):
-        admin.check_resolve("charge", LOST)
+        admin.resolve("charge", LOST, actor="preview", reason="preview", dry_run=True)
 
 
 def test_status_names_the_process_of_the_oldest_running_effect(j: Journal, admin: Admin, clock: Clock) -> None:
@@ -155,7 +155,7 @@ def test_status_names_the_process_of_the_oldest_running_effect(j: Journal, admin
         assert oldest.key == "charge"
         assert str(oldest.worker).endswith(f":{os.getpid()}")
         with pytest.raises(EffectInFlightError):
-            admin.check_resolve("charge", LOST)
+            admin.resolve("charge", LOST, actor="preview", reason="preview", dry_run=True)
 
     j.run_effect("charge", charge)
 

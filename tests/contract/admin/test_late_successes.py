@@ -23,7 +23,13 @@ def slow_charge(j: Journal, clock: Clock) -> Iterator[None]:
     try:
         clock.advance(600 * 10**9)
         for outcome in (Uncertain(), NotPerformed("no trace")):
-            j.resolve("charge", outcome, expected_position=j.store.history("charge")[-1].position, reason="it hangs")
+            j.admin.resolve(
+                "charge",
+                outcome,
+                expected_position=j.store.history("charge")[-1].position,
+                actor="ann",
+                reason="it hangs",
+            )
         yield
     finally:
         bank.open()
@@ -62,9 +68,9 @@ def test_operators_result_after_a_failed_retry_is_a_duplicate_unless_it_follows_
 
     if is_reported_first:
         report_success_late(j, "charge", b'"ch-1"')
-        j.resolve("charge", Accepted("ch-1"), expected_position=j.head() - 1, reason="reported late")
+        j.admin.resolve("charge", Accepted("ch-1"), expected_position=j.head() - 1, actor="ann", reason="reported late")
     else:
-        j.resolve("charge", Accepted("ch-2"), expected_position=j.head(), reason="charged by hand")
+        j.admin.resolve("charge", Accepted("ch-2"), expected_position=j.head(), actor="ann", reason="charged by hand")
         report_success_late(j, "charge", b'"ch-1"')
 
     assert len(admin.duplicates()) == duplicates

@@ -225,7 +225,9 @@ def test_cancelled_resolve_and_clear_are_atomic(scenario: Scenario) -> None:
     async def decide(a: AsyncJournal, name: str) -> None:
         record = await a.get_effect(name)
         assert record is not None
-        await a.resolve(name, Uncertain(), expected_position=record.position, reason="asked")
+        await asyncio.to_thread(
+            a.admin.resolve, name, Uncertain(), expected_position=record.position, actor="ann", reason="asked"
+        )
         await a.clear_effect(name, reason="retried")
 
     async def check(a: AsyncJournal, name: str) -> None:

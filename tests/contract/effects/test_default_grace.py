@@ -133,7 +133,7 @@ def test_operator_can_end_the_wait(open_default: Open) -> None:
     j = open_default()
     leave_open(j, "k")
 
-    j.resolve("k", NotPerformed("checked"), expected_position=j.head(), reason="checked")
+    j.admin.resolve("k", NotPerformed("checked"), expected_position=j.head(), actor="ann", reason="checked")
 
     assert j.effect("k", run=Stub("paid"), reconcile=unused()) == Accepted("paid", "run")
 
@@ -145,7 +145,7 @@ def test_any_answer_that_would_run_the_effect_waits_after_a_restore(
     open_default().store.backup(tmp_path / "backup")
     journal.restore(tmp_path / "backup", tmp_path / "copy", clock=clock)
     j = open_default(tmp_path / "copy")
-    j.confirm_restored(without_logs=True)
+    j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
 
     assert retry_at(j, Stub(answer)) == to_datetime(START + GRACE)
     clock.advance(GRACE)
@@ -164,7 +164,7 @@ def test_none_counts_at_once_for_an_attempt_that_a_restore_has_lost(
     assert "intent_undeclared" in log.read_text()  # The confirmation must read past this line.
     journal.restore(tmp_path / "backup", tmp_path / "copy", clock=clock)
     j = open_default(tmp_path / "copy")
-    j.confirm_restored(logs=[log])
+    j.admin.confirm_restored(logs=[log], actor="ann", reason="restored")
 
     assert j.effect("k", run=unused(), reconcile=Stub(None)) == Uncertain()
 

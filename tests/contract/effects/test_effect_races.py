@@ -54,7 +54,7 @@ def test_inconclusive_reconcile_returns_an_outcome_that_was_recorded_meanwhile(j
     leave_open(j, "k", grace=60)
 
     def reconcile() -> Any:
-        j.resolve("k", Accepted("id"), expected_position=2, reason="checked")
+        j.admin.resolve("k", Accepted("id"), expected_position=2, actor="ann", reason="checked")
         return Stub(answer)()
 
     assert j.effect("k", run=unused(), reconcile=reconcile) == Accepted("id", "resolve")
@@ -143,7 +143,7 @@ def test_proof_from_reconcile_that_cannot_be_committed_leaves_the_intent_open(j:
 def test_unreleased_intent_of_this_handle_can_be_resolved(j: Journal) -> None:
     leave_unreleased(j)
 
-    j.resolve("k", NotPerformed(), expected_position=1, reason="checked")
+    j.admin.resolve("k", NotPerformed(), expected_position=1, actor="ann", reason="checked")
 
     assert accept(j, "k") == Accepted("proof", "run")
 
@@ -153,13 +153,13 @@ def test_operator_decides_again_after_losing_a_race(j: Any, action: str) -> None
     leave_open(j, "k")
 
     def other_operator() -> int:  # The clock is read between the read and the write.
-        j.resolve("k", Uncertain(), expected_position=2, reason="first")
+        j.admin.resolve("k", Uncertain(), expected_position=2, actor="ann", reason="first")
         return 1
 
     j._ctx.now = Stub(other_operator, 1)
     with pytest.raises(EffectConflictError) if action == "resolve" else contextlib.nullcontext():
         if action == "resolve":
-            j.resolve("k", NotPerformed(), expected_position=2, reason="second")
+            j.admin.resolve("k", NotPerformed(), expected_position=2, actor="ann", reason="second")
         j.clear_effect("k", reason="second")
 
     assert phases(j, "k")[2:] == (["uncertain"] if action == "resolve" else ["uncertain", "cleared"])

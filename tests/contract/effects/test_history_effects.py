@@ -232,7 +232,7 @@ def test_history_has_every_event_in_order(j: Journal, clock: Clock) -> None:
     j.effect("k", run=unused(), reconcile=Stub(None))
     record = j.get_effect("k")
     assert record is not None
-    j.resolve("k", NotPerformed("no"), expected_position=record.position, reason="asked")
+    j.admin.resolve("k", NotPerformed("no"), expected_position=record.position, actor="ann", reason="asked")
     accept(j, "k", "m-1")
 
     events = j.store.history("k")

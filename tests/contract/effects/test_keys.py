@@ -115,7 +115,7 @@ METHODS: dict[str, Callable[[Journal, Any], Any]] = {
     "step": lambda j, key: j.step(key, unused()),
     "get_effect": lambda j, key: j.get_effect(key),
     "history": lambda j, key: j.store.history(key),
-    "resolve": lambda j, key: j.resolve(key, Uncertain(), expected_position=0, reason="r"),
+    "resolve": lambda j, key: j.admin.resolve(key, Uncertain(), expected_position=0, actor="ann", reason="r"),
     "clear_effect": lambda j, key: j.clear_effect(key, reason="r"),
 }
 

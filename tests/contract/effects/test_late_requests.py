@@ -199,7 +199,7 @@ def test_effect_is_not_repeated_after_its_idempotency_window(
         clock.advance(50 * SECOND)
 
     assert unresolved(j.run_effect, "k", unused(), idempotent=100).reason == "uncertain"
-    j.resolve("k", NotPerformed("checked"), expected_position=j.head(), reason="checked")
+    j.admin.resolve("k", NotPerformed("checked"), expected_position=j.head(), actor="ann", reason="checked")
     assert j.run_effect("k", Stub("done"), idempotent=100) == "done"
 
 
@@ -244,7 +244,7 @@ def test_idempotent_success_with_a_rejected_result_is_not_repeated(j: Journal) -
     run = Stub(object())
 
     assert [unresolved(j.run_effect, "k", run).reason for _ in range(3)] == ["proof-rejected"] * 3
-    j.resolve("k", Accepted("id"), expected_position=j.head(), reason="checked")
+    j.admin.resolve("k", Accepted("id"), expected_position=j.head(), actor="ann", reason="checked")
     assert (j.run_effect("k", run), run.count) == ("id", 1)
 
 
@@ -275,7 +275,7 @@ def test_running_effect_cannot_be_resolved_as_not_performed(j: Journal) -> None:
 
     try:
         with pytest.raises(EffectInFlightError):
-            j.resolve("k", NotPerformed("no"), expected_position=1, reason="impatient")
+            j.admin.resolve("k", NotPerformed("no"), expected_position=1, actor="ann", reason="impatient")
     finally:
         run.open()
 

@@ -331,9 +331,9 @@ def test_late_outcome_does_not_affect_newer_attempt(
     blocker.wait_until_entered()
     record = j.get_effect("k")
     assert record is not None
-    j.resolve("k", Uncertain(), expected_position=record.position, reason="r")
+    j.admin.resolve("k", Uncertain(), expected_position=record.position, actor="ann", reason="r")
     clock.advance(10 * 10**9)  # By its declaration, the attempt has ended.
-    j.resolve("k", NotPerformed("no trace"), expected_position=j.head(), reason="r")
+    j.admin.resolve("k", NotPerformed("no trace"), expected_position=j.head(), actor="ann", reason="r")
     newer = start_owner(start_peer)
     blocker.open()
     old.wait_until_blocked()

@@ -171,7 +171,7 @@ def test_resolve_during_reconcile_takes_precedence(j: Journal, answer: Any) -> N
     blocker.wait_until_entered()
     record = j.get_effect("k")
     assert record is not None
-    j.resolve("k", Accepted("by hand", "resolve"), expected_position=record.position, reason="r")
+    j.admin.resolve("k", Accepted("by hand", "resolve"), expected_position=record.position, actor="ann", reason="r")
     blocker.open()
 
     assert call.result() == Accepted("by hand", "resolve")
@@ -187,7 +187,7 @@ def test_resolve_as_not_performed_during_reconcile_runs_once(j: Journal, answer:
     blocker.wait_until_entered()
     record = j.get_effect("k")
     assert record is not None
-    j.resolve("k", NotPerformed("asked them"), expected_position=record.position, reason="r")
+    j.admin.resolve("k", NotPerformed("asked them"), expected_position=record.position, actor="ann", reason="r")
     blocker.open()
 
     assert call.result() == Accepted("m-2", "run")
@@ -245,7 +245,7 @@ def test_restored_journal_looks_up_an_effect_whose_release_was_not_committed(
     times = [START]
     j.store.backup(tmp_path / "backup")
     restored = open_journal(tmp_path / "backup", clock=lambda: times[0])
-    restored.confirm_restored(without_logs=True, look_up_for=0)
+    restored.admin.confirm_restored(without_logs=True, look_up_for=0, actor="ann", reason="restored")
     with pytest.raises(EffectUnresolvedError):
         restored.effect("k", run=times.clear)  # Nothing can be recorded without the time.
     times.append(START)

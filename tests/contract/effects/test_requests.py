@@ -97,7 +97,7 @@ def test_request_binding_survives_retries_and_resolve(j: Journal) -> None:
         j.effect("k", run=unused(), reconcile=Stub(Boom("down")), request="asked")
     record = j.get_effect("k")
     assert record is not None
-    j.resolve("k", NotPerformed("no"), expected_position=record.position, reason="r")
+    j.admin.resolve("k", NotPerformed("no"), expected_position=record.position, actor="ann", reason="r")
 
     with pytest.raises(EffectConflictError):
         accept(j, "k", request="other")

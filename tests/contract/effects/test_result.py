@@ -50,7 +50,9 @@ def fail_to_connect(j: Journal) -> None:
 
 
 def deny(j: Journal) -> None:
-    j.resolve("k", NotPerformed("no"), expected_position=j.store.history("k")[-1].position, reason="checked")
+    j.admin.resolve(
+        "k", NotPerformed("no"), expected_position=j.store.history("k")[-1].position, actor="ann", reason="checked"
+    )
 
 
 def test_result_has_the_requested_type(j: Journal) -> None:
@@ -64,7 +66,9 @@ def test_result_has_the_requested_type(j: Journal) -> None:
 
 def test_operators_result_of_another_type_raises_type_error(j: Journal) -> None:
     leave_uncertain(j, "k")
-    j.resolve("k", Accepted("vm-7"), expected_position=j.store.history("k")[-1].position, reason="checked")
+    j.admin.resolve(
+        "k", Accepted("vm-7"), expected_position=j.store.history("k")[-1].position, actor="ann", reason="checked"
+    )
 
     with pytest.raises(TypeError, match="resolve it again"):
         j.result("k", returns=Machine)
@@ -109,7 +113,7 @@ def test_refusal_is_in_doubt_after_a_late_success(open_journal: Open, clock: Clo
     with contextlib.closing(open_journal(run_timeout=10)) as j:
         first = BackgroundCall(lambda: j.run_effect("k", slow))
         slow.wait_until_entered()
-        j.resolve("k", Uncertain(), expected_position=j.head(), reason="it hangs")
+        j.admin.resolve("k", Uncertain(), expected_position=j.head(), actor="ann", reason="it hangs")
         clock.advance(10 * 10**9)
         deny(j)
         slow.open()
@@ -185,7 +189,7 @@ def test_refusal_in_a_backup_is_certain_only_after_the_confirmation(restore: Res
         j.result("k")
     assert caught.value.reason == "restored"
 
-    j.confirm_restored(logs=[tmp_path / "old.log"])
+    j.admin.confirm_restored(logs=[tmp_path / "old.log"], actor="ann", reason="restored")
 
     with pytest.raises(EffectFailedError):
         j.result("k")
@@ -205,7 +209,7 @@ def test_restored_refusal_is_certain_only_if_no_other_attempt_may_have_happened(
     restore: Restore, tmp_path: Path, saved: list[Step], lost: list[Step], error: type[Exception]
 ) -> None:
     j = restore(saved, lost)
-    j.confirm_restored(logs=[tmp_path / "old.log"])
+    j.admin.confirm_restored(logs=[tmp_path / "old.log"], actor="ann", reason="restored")
     succeed(j)  # This sends nothing, and records a lost refusal again.
     assert j.store.history("k")[-1].reason == "permanent"
 

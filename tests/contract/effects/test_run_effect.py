@@ -169,7 +169,7 @@ def test_effect_resolved_as_uncertain_raises(j: Journal) -> None:
     leave_open(j, "k")
     record = j.get_effect("k")
     assert record is not None
-    j.resolve("k", Uncertain(), expected_position=record.position, reason="gave up")
+    j.admin.resolve("k", Uncertain(), expected_position=record.position, actor="ann", reason="gave up")
     run = unused()
 
     with pytest.raises(EffectUnresolvedError) as caught:
@@ -182,7 +182,9 @@ def test_effect_resolved_as_accepted_returns_proof(j: Journal) -> None:
     leave_failed(j, "k")
     record = j.get_effect("k")
     assert record is not None
-    j.resolve("k", Accepted("by hand", "resolve"), expected_position=record.position, reason="called them")
+    j.admin.resolve(
+        "k", Accepted("by hand", "resolve"), expected_position=record.position, actor="ann", reason="called them"
+    )
 
     assert j.run_effect("k", unused()) == "by hand"
 
@@ -191,7 +193,9 @@ def test_effect_resolved_as_not_performed_counts_as_failed(j: Journal) -> None:
     leave_open(j, "k")
     record = j.get_effect("k")
     assert record is not None
-    j.resolve("k", NotPerformed("asked them"), expected_position=record.position, reason="asked them")
+    j.admin.resolve(
+        "k", NotPerformed("asked them"), expected_position=record.position, actor="ann", reason="asked them"
+    )
 
     with pytest.raises(EffectFailedError):
         j.run_effect("k", unused(), retry_failed=False)

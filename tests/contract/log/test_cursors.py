@@ -6,12 +6,10 @@ from typing import Any
 import pytest
 
 from journal import Intent, Journal
-from journal._support.times import to_datetime
 from journal.errors import CompactedCursorError, InvalidCompactionError, InvalidCursorError, JournalUsageError
-from journal.values import Cursor, SavedCursor
+from tests.support.cursors import saved_cursors
 from tests.support.journals import accept
 from tests.support.peer import Peer
-from tests.support.stubs import START_TIME, Clock
 
 
 def test_cursor_returns_last_saved_position(j: Journal) -> None:
@@ -23,20 +21,13 @@ def test_cursor_returns_last_saved_position(j: Journal) -> None:
     assert (j.cursor("a"), j.cursor("b"), j.cursor("c")) == (3, 5, 0)
 
 
-def test_cursors_are_listed_by_name(j: Journal, clock: Clock) -> None:
-    assert j.cursors() == []
+def test_cursors_are_listed_by_name(j: Journal) -> None:
+    assert j.admin.consumers() == []
     j.append("s", 1, op_id="1")
     j.save_cursor("b", 1)
-    later = clock.advance()
     j.save_cursor("a", 0, stream="s")
 
-    listed = j.cursors()
-
-    assert listed == [
-        SavedCursor("a", Cursor(0), "s", to_datetime(later)),
-        SavedCursor("b", Cursor(1), None, START_TIME),
-    ]
-    assert isinstance(listed[0].cursor, Cursor)
+    assert [(each.name, each.cursor) for each in j.admin.consumers()] == [("a", 0), ("b", 1)]
 
 
 def test_deleted_cursor_does_not_block_compaction(open_journal: Callable[..., Journal]) -> None:
@@ -48,26 +39,25 @@ def test_deleted_cursor_does_not_block_compaction(open_journal: Callable[..., Jo
         j.store.compact("s", 3)
 
     assert caught.value.cursor == "retired"
-    for _ in range(2):
-        j.delete_cursor(caught.value.cursor)
-        assert (j.cursor("retired"), j.head()) == (0, 3)
+    j.admin.move_cursor(caught.value.cursor, None, actor="ann", reason="retired")
+    assert (j.cursor("retired"), j.head()) == (0, 3)
     j.close()
     j = open_journal()
 
-    assert [saved.name for saved in j.cursors()] == ["other"]
+    assert [saved.name for saved in j.admin.consumers()] == ["other"]
     assert j.store.compact("s", 3) == 3
     assert list(j.store.verify()) == []
 
 
-def test_readonly_handle_rejects_delete_cursor(open_journal: Callable[..., Journal]) -> None:
+def test_readonly_handle_cannot_delete_a_cursor(open_journal: Callable[..., Journal]) -> None:
     j = open_journal()
     j.save_cursor("c", 0)
     j.close()
     j = open_journal(readonly=True)
 
     with pytest.raises(JournalUsageError):
-        j.delete_cursor("c")
-    assert [saved.name for saved in j.cursors()] == ["c"]
+        j.admin.move_cursor("c", None, actor="ann", reason="retired")
+    assert [saved.name for saved in j.admin.consumers()] == ["c"]
 
 
 def test_save_cursor_does_not_advance_head(j: Journal) -> None:
@@ -116,8 +106,8 @@ def no_intents(_: object) -> list[Intent]:
     return []
 
 
-def saved_cursors(j: Journal) -> list[tuple[int, str | None]]:
-    return [(saved.cursor, saved.stream) for saved in j.cursors()]
+def positions_and_streams(j: Journal) -> list[tuple[int, str | None]]:
+    return [(cursor, stream) for _, cursor, stream in saved_cursors(j)]
 
 
 @pytest.mark.parametrize("later_stream", [None, "refunds"])
@@ -129,7 +119,7 @@ def test_cursor_of_one_stream_is_refused_for_others(j: Journal, later_stream: st
     with pytest.raises(ValueError, match="belongs to stream 'orders'"):
         j.save_cursor("mails", j.recover(j.cursor("mails"), intents=no_intents, stream=later_stream))
 
-    assert saved_cursors(j) == [(2, "orders")]
+    assert positions_and_streams(j) == [(2, "orders")]
 
 
 def test_passed_stream_overrides_that_of_the_recovery(j: Journal) -> None:
@@ -137,7 +127,7 @@ def test_passed_stream_overrides_that_of_the_recovery(j: Journal) -> None:
 
     j.save_cursor("mails", j.recover(intents=no_intents), stream="orders")
 
-    assert saved_cursors(j) == [(1, "orders")]
+    assert positions_and_streams(j) == [(1, "orders")]
 
 
 @pytest.mark.parametrize("position", [0, 2])
@@ -148,7 +138,7 @@ def test_plain_number_keeps_the_saved_stream(j: Journal, position: int) -> None:
 
     j.save_cursor("mails", position)
 
-    assert saved_cursors(j) == [(position, "orders")]
+    assert positions_and_streams(j) == [(position, "orders")]
 
 
 def test_stream_can_change_only_at_the_start(j: Journal) -> None:
@@ -159,7 +149,7 @@ def test_stream_can_change_only_at_the_start(j: Journal) -> None:
         j.save_cursor("mails", 1, stream="refunds")
     j.save_cursor("mails", 0, stream="refunds")
 
-    assert saved_cursors(j) == [(0, "refunds")]
+    assert positions_and_streams(j) == [(0, "refunds")]
 
 
 def test_cursors_survive_reopening(open_journal: Callable[..., Journal]) -> None:

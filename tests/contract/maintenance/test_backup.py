@@ -152,7 +152,7 @@ def test_maintenance_methods_raise_after_close(j: Journal, destination: Path) ->
     for call in (
         lambda: j.store.backup(destination),
         j.admin.restored,
-        j.confirm_restored,
+        lambda: j.admin.confirm_restored(actor="ann", reason="restored"),
         j.store.vacuum,
         j.store.reindex,
     ):
@@ -199,7 +199,7 @@ def test_opening_unconfirmed_copy_for_writing_logs_warning(
 
     open_journal(destination, readonly=True, logger=read).close()
     restored_journal = open_journal(destination, logger=written)
-    restored_journal.confirm_restored(without_logs=True)
+    restored_journal.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     restored_journal.close()
     open_journal(destination, logger=confirmed).close()
 
@@ -226,7 +226,7 @@ def test_effects_performed_after_backup_are_not_repeated(
         send(j, key)
     j.close()
     restored_journal = open_journal(destination)
-    restored_journal.confirm_restored(without_logs=True, trust_lookups=True)
+    restored_journal.admin.confirm_restored(without_logs=True, trust_lookups=True, actor="ann", reason="restored")
 
     vias = [send(restored_journal, key).via for key in keys]
 
@@ -246,14 +246,14 @@ def test_new_effect_in_copy_is_held_until_confirmation(
             restored_journal.effect("a", run=unused(), reconcile=reconcile)
         assert (caught.value.reason, phases(restored_journal, "a")) == ("restored", [])
 
-    restored_journal.confirm_restored(without_logs=True, look_up_for=0)
+    restored_journal.admin.confirm_restored(without_logs=True, look_up_for=0, actor="ann", reason="restored")
     assert accept(restored_journal, "a") == Accepted("proof", "run")
 
 
 def test_failed_reconcile_in_copy_is_retried(j: Journal, open_journal: Open, destination: Path, copy: Copier) -> None:
     copy(j, destination)
     restored_journal = open_journal(destination)
-    restored_journal.confirm_restored(without_logs=True, trust_lookups=True)
+    restored_journal.admin.confirm_restored(without_logs=True, trust_lookups=True, actor="ann", reason="restored")
 
     with pytest.raises(EffectUnresolvedError) as caught:
         restored_journal.effect("a", run=unused(), reconcile=Stub(Boom("no route")))
@@ -271,7 +271,7 @@ def test_effect_that_failed_before_backup_is_reconciled(
     leave_open(j, "b")
     copy(j, destination)
     restored_journal = open_journal(destination)
-    restored_journal.confirm_restored(without_logs=True, trust_lookups=True)
+    restored_journal.admin.confirm_restored(without_logs=True, trust_lookups=True, actor="ann", reason="restored")
 
     with pytest.raises(journal.EffectFailedError):  # This failure is newer than the backup.
         restored_journal.effect("b", run=Stub(NotPerformed("no")), reconcile=Stub(NotPerformed("no")))
@@ -293,7 +293,7 @@ def test_run_effect_is_rejected_until_the_copy_is_confirmed(
             restored_journal.run_effect(key, unused())
         assert (caught.value.key, caught.value.reason, restored_journal.head()) == (key, "restored", head)
 
-    restored_journal.confirm_restored(without_logs=True)
+    restored_journal.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     assert restored_journal.run_effect("known", lambda: 5) == 5
     assert restored_journal.run_effect("new", lambda: 6) == 6
 
@@ -320,7 +320,7 @@ def test_copy_does_not_wait_for_owner_in_original_journal(
     blocker.wait_until_entered()
     copy(j, destination)
     restored_journal = open_journal(destination, wait_timeout=60.0)
-    restored_journal.confirm_restored(without_logs=True)
+    restored_journal.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
 
     assert restored_journal.effect("k", run=unused(), reconcile=Stub("theirs")) == Accepted("theirs", "reconcile")
 
@@ -395,7 +395,7 @@ def test_recovery_after_confirmation_looks_up_effects_of_earlier_operations(
     provider.deliver("sent")
     restored_journal = open_journal(destination)
     append(restored_journal, "appended again")
-    restored_journal.confirm_restored(without_logs=True, look_up_for=0)
+    restored_journal.admin.confirm_restored(without_logs=True, look_up_for=0, actor="ann", reason="restored")
     restored_journal.close()
     restored_journal = open_journal(destination)
     append(restored_journal, "new")
@@ -422,7 +422,7 @@ def test_open_effect_is_not_repeated_within_the_grace_period_after_a_restore(
     clock.advance(1_000 * 10**9)
     j.store.backup(destination)  # The original may now send it again, and that request may arrive late.
     restored_journal = open_journal(destination)
-    restored_journal.confirm_restored(without_logs=True)
+    restored_journal.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
 
     with pytest.raises(EffectUnresolvedError) as caught:
         restored_journal.effect("k", **options)
@@ -449,7 +449,7 @@ def test_cursor_from_before_a_restore_skips_no_operation(
         append(restored_journal, key)
 
     cursor = restored_journal.recover(cursor, intents=intents)
-    restored_journal.confirm_restored(without_logs=True)
+    restored_journal.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     restored_journal.recover(cursor, intents=intents)
 
     assert [len(provider.deliveries(key)) for key in keys] == [1] * new_operations
@@ -475,10 +475,10 @@ def test_confirmation_is_durable_and_idempotent(
     restored_journal = open_journal(destination)
     at = clock.advance()
 
-    restored_journal.confirm_restored(without_logs=True, look_up_for=0)
+    restored_journal.admin.confirm_restored(without_logs=True, look_up_for=0, actor="ann", reason="restored")
     info = restored_journal.admin.restored()
     clock.advance()
-    restored_journal.confirm_restored()
+    restored_journal.admin.confirm_restored(actor="ann", reason="restored")
 
     assert info is not None
     assert info.confirmed_at == to_datetime(at)
@@ -495,9 +495,9 @@ def test_first_confirmation_is_refused_if_no_log_matches(j: Journal, open_journa
     restored_journal = open_journal(destination)
 
     with pytest.raises(ValueError, match="without_logs=True"):
-        restored_journal.confirm_restored(logs=destination.glob("*.log"))
+        restored_journal.admin.confirm_restored(logs=destination.glob("*.log"), actor="ann", reason="restored")
     with pytest.raises(TypeError, match="without_logs"):
-        restored_journal.confirm_restored(without_logs="no")  # type: ignore[arg-type]  # the mistake under test
+        restored_journal.admin.confirm_restored(without_logs="no", actor="ann", reason="restored")  # type: ignore[arg-type]  # the mistake under test
 
     with pytest.raises(EffectUnresolvedError):
         accept(restored_journal, "a")
@@ -507,13 +507,13 @@ def test_confirming_original_journal_writes_nothing(j: Journal, open_journal: Op
     append(j, "a")
     commits = j.store.stats().commits
 
-    j.confirm_restored()
+    j.admin.confirm_restored(actor="ann", reason="restored")
 
     assert j.store.stats().commits == commits
     assert j.admin.restored() is None
     j.close()
     reader = open_journal(readonly=True)
-    reader.confirm_restored()
+    reader.admin.confirm_restored(actor="ann", reason="restored")
 
 
 def test_readonly_handle_rejects_confirmation(j: Journal, open_journal: Open, destination: Path, copy: Copier) -> None:
@@ -521,7 +521,7 @@ def test_readonly_handle_rejects_confirmation(j: Journal, open_journal: Open, de
     restored_journal = open_journal(destination, readonly=True)
 
     with pytest.raises(JournalUsageError):
-        restored_journal.confirm_restored(without_logs=True)
+        restored_journal.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
 
 
 @pytest.mark.slow
@@ -532,7 +532,7 @@ def test_confirmation_applies_to_already_open_handles(
     peer = start_peer("call", directory=destination, key="k", method="run_effect", run=["deliver"], wait=True)
     peer.expect("opened")
 
-    open_journal(destination).confirm_restored(without_logs=True)
+    open_journal(destination).admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     peer.send("go")
 
     assert peer.expect("accepted", "raised")["event"] == "accepted"
@@ -541,7 +541,7 @@ def test_confirmation_applies_to_already_open_handles(
 def test_backup_of_confirmed_copy_is_unconfirmed(j: Journal, open_journal: Open, tmp_path: Path) -> None:
     j.store.backup(tmp_path / "one")
     one = open_journal(tmp_path / "one")
-    one.confirm_restored(without_logs=True)
+    one.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     append(one, "a")
 
     one.store.backup(tmp_path / "two")

@@ -393,7 +393,7 @@ def test_settled_and_later_effects_do_not_block_compaction(j: Journal) -> None:
     one, two, three = fill(j, 3)
     accept(j, one.effect_key("mail"))
     leave_uncertain(j, two.effect_key("mail"))
-    j.resolve(two.effect_key("mail"), Uncertain(), expected_position=j.head(), reason="acknowledged")
+    j.admin.resolve(two.effect_key("mail"), Uncertain(), expected_position=j.head(), actor="ann", reason="acknowledged")
     leave_open(j, three.effect_key("mail"))
 
     assert j.store.compact("s", 2) == 2

@@ -228,7 +228,7 @@ def test_unconfirmed_restore_keeps_events(j: Journal, open_journal: Open, clock:
     copy = open_journal(tmp_path / "copy")
     assert "restore is not confirmed" in why_kept(copy)
 
-    copy.confirm_restored(without_logs=True)
+    copy.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     assert forget(copy).events == 1
 
 
@@ -527,13 +527,13 @@ def test_call_ends_if_cursors_keep_appearing(j: Journal, monkeypatch: pytest.Mon
     finish = Deletion.finish
 
     def finish_after_new_cursor(deletion: Deletion) -> Any:
-        BackgroundCall(lambda: j.save_cursor(f"reader-{len(j.cursors())}", j.head())).result()
+        BackgroundCall(lambda: j.save_cursor(f"reader-{len(j.admin.consumers())}", j.head())).result()
         return finish(deletion)
 
     monkeypatch.setattr(Deletion, "finish", finish_after_new_cursor)
 
     assert "call again" in why_kept(j)
-    assert len(j.cursors()) == 1 + 32
+    assert len(j.admin.consumers()) == 1 + 32
 
 
 # Mistakes

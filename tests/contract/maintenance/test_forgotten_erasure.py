@@ -39,7 +39,9 @@ def test_erasure_after_forgetting_leaves_no_address_or_deleted_name(
     j.append("user-bob", "bob@example.com", op_id="3")
     j.recover(intents=lambda event: [Intent(("welcome", event.op_id), refuse, idempotent=False)])
     if ending == "resolve":
-        j.resolve(("welcome", "1"), Accepted(ADDRESS), expected_position=j.head(), reason="sent by hand")
+        j.admin.resolve(
+            ("welcome", "1"), Accepted(ADDRESS), expected_position=j.head(), actor="ann", reason="sent by hand"
+        )
     elif ending == "run_effect":
         j.effect(("welcome", "1"), run=lambda: ADDRESS)
     assert j.recover("mail", intents=welcome, start="beginning").stopped is None

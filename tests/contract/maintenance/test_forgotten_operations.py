@@ -88,7 +88,7 @@ def test_restore_with_logs_repeats_no_effect_that_was_forgotten_after_the_backup
     output_of("store", "restore", tmp_path / "backup", tmp_path / "copy")
 
     with journal.open(tmp_path / "copy", clock=clock, grace=0) as copy:
-        copy.confirm_restored(logs=[tmp_path / "log"], pass_logged=True)
+        copy.admin.confirm_restored(logs=[tmp_path / "log"], pass_logged=True, actor="ann", reason="restored")
         assert copy.recover("mail", intents=shop.intents).stopped is None
         assert list(copy.store.verify(deep=True)) == []
     assert shop.sent == list("abcdefg")

@@ -93,7 +93,7 @@ def test_lookup_after_a_restore_records_nothing_for_a_forgotten_event(
     add_handled(j)
     j.store.backup(tmp_path / "copy")
     copy = open_journal(tmp_path / "copy")
-    copy.confirm_restored(without_logs=True)
+    copy.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
 
     def overtaken(event: Committed) -> list[Intent]:
         forget_all_but_one(copy, clock)

@@ -54,7 +54,7 @@ def test_lost_cursor_skips_nothing_and_valid_cursor_is_accepted(original: Journa
         check_valid(j, j.cursor("saved"), unread=["new 1", "new 2"])
         check_valid(j, start, unread=["new 1", "new 2"])
         check_valid(j, first, unread=["new 2"])
-        j.confirm_restored(without_logs=True)
+        j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
 
 
 def test_second_restore_of_a_backup_loses_the_cursors_of_the_first(restore: Open, tmp_path: Path) -> None:
@@ -75,7 +75,7 @@ def test_consumer_handles_the_new_events_after_each_restore(restore: Open, path:
 
     for target, op_id in [(tmp_path / "first", "first"), (path, "second")]:
         with restore(target) as j:
-            j.confirm_restored(without_logs=True)
+            j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
             consumer = BackgroundCall(partial(j.consume, "saved", intents=intents))
             j.wait_for_cursor("saved", append(j, op_id))
         consumer.result()
@@ -106,7 +106,7 @@ def test_gap_survives_pruning_reindexing_and_another_restore(restore: Open, tmp_
 
 def test_only_an_unconfirmed_restore_is_logged_at_opening(restore: Open, open_journal: Open) -> None:
     j = restore(logger=(log := RecordingLogger()))
-    j.confirm_restored(without_logs=True)
+    j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     j.close()
 
     open_journal(logger=log)

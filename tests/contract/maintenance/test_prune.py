@@ -280,7 +280,7 @@ def test_effect_methods_raise_for_pruned_key(j: Journal, clock: Clock) -> None:
         lambda: j.run_effect("k", unused()),
         lambda: j.get_effect("k"),
         lambda: j.store.history("k"),
-        lambda: j.resolve("k", NotPerformed("x"), expected_position=position, reason="r"),
+        lambda: j.admin.resolve("k", NotPerformed("x"), expected_position=position, actor="ann", reason="r"),
     ):
         with pytest.raises(EffectPrunedError) as caught:
             call()
@@ -336,7 +336,7 @@ def test_unknown_key_is_not_reported_as_pruned(j: Journal, clock: Clock) -> None
 
     assert (j.get_effect("never"), j.store.history("never")) == (None, [])
     with pytest.raises(EffectConflictError):
-        j.resolve("never", Uncertain(), expected_position=1, reason="r")
+        j.admin.resolve("never", Uncertain(), expected_position=1, actor="ann", reason="r")
     head = j.head()
     j.clear_effect("never", reason="r")
     assert j.head() == head

@@ -39,7 +39,9 @@ def test_resolve_records_outcome_and_reason(j: Journal, clock: Clock, phase: str
     head = j.head()
     clock.advance(9_000)
 
-    j.resolve("k", OUTCOMES[outcome], expected_position=position(j, "k"), reason="looked at their console")
+    j.admin.resolve(
+        "k", OUTCOMES[outcome], expected_position=position(j, "k"), actor="ann", reason="looked at their console"
+    )
 
     record, event = j.get_effect("k"), j.store.history("k")[-1]
     assert record is not None
@@ -56,7 +58,7 @@ def test_resolve_records_outcome_and_reason(j: Journal, clock: Clock, phase: str
 @pytest.mark.parametrize("phase", LEAVE)
 def test_resolved_as_accepted_is_returned(j: Journal, phase: str) -> None:
     LEAVE[phase](j, "k")
-    j.resolve("k", Accepted({"id": 5}, "run"), expected_position=position(j, "k"), reason="r")
+    j.admin.resolve("k", Accepted({"id": 5}, "run"), expected_position=position(j, "k"), actor="ann", reason="r")
 
     assert j.effect("k", run=unused(), reconcile=unused()) == Accepted({"id": 5}, "resolve")
     record = j.get_effect("k")
@@ -67,7 +69,7 @@ def test_resolved_as_accepted_is_returned(j: Journal, phase: str) -> None:
 @pytest.mark.parametrize("phase", LEAVE)
 def test_resolved_as_uncertain_is_returned(j: Journal, phase: str) -> None:
     LEAVE[phase](j, "k")
-    j.resolve("k", Uncertain(), expected_position=position(j, "k"), reason="r")
+    j.admin.resolve("k", Uncertain(), expected_position=position(j, "k"), actor="ann", reason="r")
 
     assert j.effect("k", run=unused(), reconcile=unused()) == Uncertain()
 
@@ -77,7 +79,7 @@ def test_resolved_as_not_performed_runs_again(j: Journal, phase: str) -> None:
     LEAVE[phase](j, "k")
     before = j.get_effect("k")
     assert before is not None
-    j.resolve("k", NotPerformed("no trace"), expected_position=before.position, reason="r")
+    j.admin.resolve("k", NotPerformed("no trace"), expected_position=before.position, actor="ann", reason="r")
 
     assert j.effect("k", run=lambda: "m-1", reconcile=unused()) == Accepted("m-1", "run")
     after = j.get_effect("k")
@@ -90,7 +92,7 @@ def test_resolving_accepted_effect_conflicts(j: Journal, outcome: str) -> None:
     accept(j, "k", "m-1")
 
     with pytest.raises(EffectConflictError) as caught:
-        j.resolve("k", OUTCOMES[outcome], expected_position=position(j, "k"), reason="r")
+        j.admin.resolve("k", OUTCOMES[outcome], expected_position=position(j, "k"), actor="ann", reason="r")
 
     assert caught.value.key == "k"
     assert j.head() == 2
@@ -105,7 +107,7 @@ def test_wrong_expected_position_conflicts(j: Journal, phase: str, outcome: str)
 
     for stale in (0, actual - 1, actual + 1, head + 100):
         with pytest.raises(EffectConflictError):
-            j.resolve("k", OUTCOMES[outcome], expected_position=stale, reason="r")
+            j.admin.resolve("k", OUTCOMES[outcome], expected_position=stale, actor="ann", reason="r")
 
     assert (j.get_effect("k"), j.head()) == (before, head)
 
@@ -113,17 +115,17 @@ def test_wrong_expected_position_conflicts(j: Journal, phase: str, outcome: str)
 def test_second_resolve_at_same_position_conflicts(j: Journal) -> None:
     leave_open(j, "k")
     seen = position(j, "k")
-    j.resolve("k", Uncertain(), expected_position=seen, reason="first")
+    j.admin.resolve("k", Uncertain(), expected_position=seen, actor="ann", reason="first")
 
     with pytest.raises(EffectConflictError):
-        j.resolve("k", Accepted("m", "resolve"), expected_position=seen, reason="second")
+        j.admin.resolve("k", Accepted("m", "resolve"), expected_position=seen, actor="ann", reason="second")
 
     assert j.store.history("k")[-1].reason == "first"
 
 
 def test_resolving_unknown_key_raises(j: Journal) -> None:
     with pytest.raises(Exception):  # noqa: B017 - the contract does not name the type
-        j.resolve("k", Uncertain(), expected_position=0, reason="r")
+        j.admin.resolve("k", Uncertain(), expected_position=0, actor="ann", reason="r")
 
     assert (j.get_effect("k"), j.head()) == (None, 0)
 
@@ -134,7 +136,7 @@ def test_resolve_rejects_unserializable_proof(j: Journal, proof: Any) -> None:
     before, head = j.get_effect("k"), j.head()
 
     with pytest.raises(Exception):  # noqa: B017 - the contract does not name the type
-        j.resolve("k", Accepted(proof, "resolve"), expected_position=position(j, "k"), reason="r")
+        j.admin.resolve("k", Accepted(proof, "resolve"), expected_position=position(j, "k"), actor="ann", reason="r")
 
     assert (j.get_effect("k"), j.head()) == (before, head)
 
@@ -145,7 +147,7 @@ def test_resolve_rejects_wrong_outcome_type(j: Journal, outcome: Any) -> None:
     head = j.head()
 
     with pytest.raises((TypeError, ValueError)):
-        j.resolve("k", outcome, expected_position=position(j, "k"), reason="r")
+        j.admin.resolve("k", outcome, expected_position=position(j, "k"), actor="ann", reason="r")
 
     assert j.head() == head
 
@@ -155,7 +157,7 @@ def test_resolve_during_run_takes_precedence(j: Journal, outcome: Any) -> None:
     blocker = BlockingStub("late")
     owner = BackgroundCall(lambda: j.effect("k", run=blocker, reconcile=unused()))
     blocker.wait_until_entered()
-    j.resolve("k", outcome, expected_position=position(j, "k"), reason="r")
+    j.admin.resolve("k", outcome, expected_position=position(j, "k"), actor="ann", reason="r")
     blocker.open()
 
     assert owner.result() == outcome
@@ -167,7 +169,7 @@ def test_run_exception_does_not_overwrite_resolution(j: Journal) -> None:
     blocker = BlockingStub(ValueError("late"))
     owner = BackgroundCall(lambda: j.effect("k", run=blocker, reconcile=unused()))
     blocker.wait_until_entered()
-    j.resolve("k", Accepted("by hand", "resolve"), expected_position=position(j, "k"), reason="r")
+    j.admin.resolve("k", Accepted("by hand", "resolve"), expected_position=position(j, "k"), actor="ann", reason="r")
     blocker.open()
     wait_until(lambda: owner.is_done)
 
@@ -180,7 +182,7 @@ def test_waiters_get_resolved_outcome(j: Journal) -> None:
     blocker.wait_until_entered()
     waiter = BackgroundCall(lambda: j.effect("k", run=unused(), reconcile=unused()))
     waiter.wait_until_blocked()
-    j.resolve("k", Uncertain(), expected_position=position(j, "k"), reason="r")
+    j.admin.resolve("k", Uncertain(), expected_position=position(j, "k"), actor="ann", reason="r")
     blocker.open()
 
     assert owner.result() == waiter.result() == Uncertain()
@@ -191,7 +193,7 @@ def test_resolve_during_run_effect_takes_precedence(j: Journal) -> None:
     owners = {key: BackgroundCall(lambda key=key: j.run_effect(key, blockers[key])) for key in blockers}  # type: ignore[misc]  # mypy cannot infer a lambda with a default
     for key, outcome in (("a", Accepted("by hand", "resolve")), ("u", Uncertain())):
         blockers[key].wait_until_entered()
-        j.resolve(key, outcome, expected_position=position(j, key), reason="r")
+        j.admin.resolve(key, outcome, expected_position=position(j, key), actor="ann", reason="r")
         blockers[key].open()
 
     assert owners["a"].result() == "by hand"
@@ -205,7 +207,7 @@ def test_resolve_takes_precedence_over_run_in_other_process(j: Journal, start_pe
     peer = start_peer("call", key="k", run=["running", "listen"])
     peer.expect("opened")
     peer.expect("running")
-    j.resolve("k", Accepted("by hand", "resolve"), expected_position=position(j, "k"), reason="r")
+    j.admin.resolve("k", Accepted("by hand", "resolve"), expected_position=position(j, "k"), actor="ann", reason="r")
     peer.send("return")
     message = peer.expect("accepted")
 
@@ -241,11 +243,11 @@ def test_success_after_resolve_as_not_performed_raises_and_logs(
     owner = BackgroundCall(lambda: settle_by(mode)(j, blocker))
     blocker.wait_until_entered()
     at = position(j, "k")
-    j.resolve("k", Uncertain(), expected_position=at, reason="r")
+    j.admin.resolve("k", Uncertain(), expected_position=at, actor="ann", reason="r")
     with pytest.raises(EffectInFlightError):
-        j.resolve("k", NotPerformed("none"), expected_position=at + 1, reason="r")
+        j.admin.resolve("k", NotPerformed("none"), expected_position=at + 1, actor="ann", reason="r")
     clock.advance(10 * 10**9)  # By its declaration, the attempt has ended.
-    j.resolve("k", NotPerformed("none"), expected_position=at + 1, reason="r")
+    j.admin.resolve("k", NotPerformed("none"), expected_position=at + 1, actor="ann", reason="r")
     blocker.open()
     error = owner.error()
 

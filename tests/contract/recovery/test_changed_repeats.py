@@ -96,7 +96,7 @@ class Payroll:
         self.j = self._open(location)
 
     def confirm(self, **options: Any) -> None:
-        self.j.confirm_restored(logs=[self.log], trust_lookups=True, **options)
+        self.j.admin.confirm_restored(logs=[self.log], trust_lookups=True, **options, actor="ann", reason="restored")
 
     def recover(self) -> Stop | None:
         return self.j.recover("wages", intents=self.intents).stopped
@@ -202,7 +202,7 @@ def test_changed_request_stops_until_it_is_allowed(payroll: Payroll) -> None:
     with pytest.raises(EffectConflictError, match="another request under"):
         transfer("ann")
     assert payroll.j.get_effect("wage") is None
-    payroll.j.confirm_restored(ignore_changes=["request"])
+    payroll.j.admin.confirm_restored(ignore_changes=["request"], actor="ann", reason="restored")
     assert transfer("ann") == journal.Accepted("bob", "reconcile")
 
 
@@ -256,7 +256,7 @@ def test_timestamp_in_a_commands_event_needs_a_request_or_the_option(payroll: Pa
 
     if not has_request:
         payroll.refusal()
-        payroll.j.confirm_restored(ignore_changes=["event"])
+        payroll.j.admin.confirm_restored(ignore_changes=["event"], actor="ann", reason="restored")
 
     assert (payroll.recover(), payroll.paid) == (None, ["bob"])
 
@@ -267,7 +267,7 @@ def test_ignored_kinds_accumulate_and_cover_only_the_stored_events(payroll: Payr
     payroll.lose_disk()
     payroll.j.append("wages", {"to": "cy", "at": 2}, op_id="1")
     payroll.confirm(ignore_changes=["event"])
-    payroll.j.confirm_restored(ignore_changes=["request"])
+    payroll.j.admin.confirm_restored(ignore_changes=["request"], actor="ann", reason="restored")
     assert payroll.recover() is None
 
     payroll.j.append("wages", {"to": "ann"}, op_id="2")
@@ -282,11 +282,13 @@ def test_allowing_changes_through_a_harmless_one_stops_at_the_next(payroll: Payr
     ann = payroll.j.append("wages", {"to": "ann"}, op_id="2")
     payroll.confirm()
     with pytest.raises(ValueError, match="after the journal's end"):
-        payroll.j.confirm_restored(ignore_changes=["event"], through=ann.position + 1)
+        payroll.j.admin.confirm_restored(
+            ignore_changes=["event"], through=ann.position + 1, actor="ann", reason="restored"
+        )
     with pytest.raises(ValueError, match="Add ignore_changes"):
-        payroll.j.confirm_restored(through=cy.position)
+        payroll.j.admin.confirm_restored(through=cy.position, actor="ann", reason="restored")
 
-    payroll.j.confirm_restored(ignore_changes=["event"], through=cy.position)
+    payroll.j.admin.confirm_restored(ignore_changes=["event"], through=cy.position, actor="ann", reason="restored")
 
     stop = payroll.recover()
     assert stop

@@ -11,6 +11,7 @@ import pytest
 import journal
 from journal import Committed, Intent, Journal, Retry, errors
 from journal._consumers import loop
+from tests.support.cursors import delete_running_cursor
 from tests.support.peer import Peer
 from tests.support.postgres import Cluster, connect, sql
 from tests.support.races import Races
@@ -70,7 +71,7 @@ def test_invalid_call_raises_and_saves_no_cursor(open_journal: Open) -> None:
                 j.consume(**valid | mistake)
         with pytest.raises(errors.CompactedCursorError):
             j.consume(**valid)
-        assert [saved.name for saved in j.cursors()] == ["audit"]
+        assert [saved.name for saved in j.admin.consumers()] == ["audit"]
     with pytest.raises(errors.JournalUsageError):
         open_journal(readonly=True).consume(**valid)
 
@@ -127,10 +128,10 @@ def test_deleting_the_cursor_ends_the_consumer_with_an_error(j: Journal) -> None
     call = consume(j, send := Stub("sent"))
     j.wait_for_cursor("mail", order(j, "new"))
 
-    j.delete_cursor("mail")
+    delete_running_cursor(j, "mail")
 
     assert isinstance(call.error(), ValueError)
-    assert (send.calls, j.cursors()) == ([("new",)], [])
+    assert (send.calls, j.admin.consumers()) == ([("new",)], [])
 
 
 def test_event_that_does_not_decode_blocks_until_it_is_parked(open_journal: Open) -> None:
@@ -173,7 +174,7 @@ def test_failed_effect_is_orphaned_for_others_only_once_its_cursor_is_deleted(op
 
     consume(j, str, "index")
     j.wait_for_cursor("index", position)
-    j.delete_cursor("mail")
+    delete_running_cursor(j, "mail")
     stop = j.recover(intents=mail(str, "index")).stopped
 
     assert stop is not None

@@ -205,7 +205,7 @@ def test_async_generator_needs_an_async_journal(path: Path) -> None:
     with journal.open(path) as j:
         with pytest.raises(TypeError, match="open_async"):
             j.recover("machines", intents=intents)
-        assert j.cursors() == []
+        assert j.admin.consumers() == []
         j.append("ann", {}, op_id="order")
         with pytest.raises(TypeError, match="not async_generator"):
             j.recover(0, intents=lambda event: intents(event))  # noqa: PLW0108 - it hides the kind of function

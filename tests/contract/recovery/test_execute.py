@@ -476,7 +476,7 @@ class RestoredShop(Shop):
         self.sent.clear()
 
     def confirm(self) -> None:
-        self.j.confirm_restored(logs=[self.log])
+        self.j.admin.confirm_restored(logs=[self.log], actor="ann", reason="restored")
 
 
 @pytest.fixture

@@ -538,7 +538,7 @@ class RestoredBadges(Badges):
     def restore(self) -> None:
         journal.restore(self._folder / "backup", self._path, clock=self.clock)
         self.j = self._open_journal(state=HAS_ENDED)
-        self.j.confirm_restored(logs=[self._folder / "old.log"])
+        self.j.admin.confirm_restored(logs=[self._folder / "old.log"], actor="ann", reason="restored")
         self.admin.release(give_up=True, **BY)
         self.wait(GRACE)
         self.sent.clear()
@@ -627,7 +627,7 @@ def test_lost_give_up_stays_in_doubt(restored: RestoredBadges, idempotent: objec
 
     restored.recover(on_uncertain="continue")
 
-    effect = restored.admin.effect(grant_key())
+    effect = restored.admin.describe_effect(grant_key())
     assert effect is not None
     assert (effect.record.phase, effect.record.gave_up, effect.may_have_happened) == (phase, "Unwanted", True)
     assert restored.sent == []

@@ -215,7 +215,7 @@ def test_invalid_order_raises_before_anything_runs(bank: Bank, ordered_by: objec
     with pytest.raises((TypeError, ValueError), match="ordered_by must"):
         bank.recover(ordered_by=ordered_by)
 
-    assert (bank.sent, bank.j.cursors()) == ([], [])
+    assert (bank.sent, bank.j.admin.consumers()) == ([], [])
 
 
 @pytest.mark.parametrize("concurrency", [1, 64])

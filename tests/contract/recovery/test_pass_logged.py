@@ -56,11 +56,11 @@ def shop(open_journal: Callable[..., Journal], tmp_path: Path, path: Any) -> Sho
 def test_logged_success_is_passed_but_lost_attempt_stops(shop: Shop, on_unresolved: object) -> None:
     shop.order("a")
     shop.order("c")
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     shop.release()
     assert shop.stops_at() == "charge a"
 
-    shop.j.confirm_restored(pass_logged=True)
+    shop.j.admin.confirm_restored(pass_logged=True, actor="ann", reason="restored")
 
     assert shop.stops_at(on_unresolved=on_unresolved) == "charge c"
     assert shop.sent == ["ship a"]
@@ -71,13 +71,13 @@ def test_logged_success_is_passed_but_lost_attempt_stops(shop: Shop, on_unresolv
 
 def test_later_event_is_passed_only_after_another_pass_logged(shop: Shop) -> None:
     shop.order("a")
-    shop.j.confirm_restored(logs=shop.logs, pass_logged=True)
+    shop.j.admin.confirm_restored(logs=shop.logs, pass_logged=True, actor="ann", reason="restored")
     shop.release()
     shop.order("b")
-    shop.j.confirm_restored(look_up_for=0)
+    shop.j.admin.confirm_restored(look_up_for=0, actor="ann", reason="restored")
     assert shop.stops_at() == "charge b"
 
-    shop.j.confirm_restored(pass_logged=True)
+    shop.j.admin.confirm_restored(pass_logged=True, actor="ann", reason="restored")
 
     assert shop.stops_at() is None
     assert shop.sent == ["ship a", "ship b"]
@@ -85,7 +85,7 @@ def test_later_event_is_passed_only_after_another_pass_logged(shop: Shop) -> Non
 
 def test_generator_and_on_uncertain_function_still_stop(shop: Shop) -> None:
     shop.order("a")
-    shop.j.confirm_restored(logs=shop.logs, pass_logged=True)
+    shop.j.admin.confirm_restored(logs=shop.logs, pass_logged=True, actor="ann", reason="restored")
 
     assert shop.stops_at(intents=lambda event: (each for each in shop.intents(event))) == "charge a"
     assert shop.stops_at(on_uncertain=lambda _intent, _record: "stop") == "charge a"
@@ -96,9 +96,9 @@ def test_invalid_pass_logged_confirms_nothing(shop: Shop) -> None:
     shop.order("a")
 
     with pytest.raises(ValueError, match="without the old logs"):
-        shop.j.confirm_restored(pass_logged=True)
+        shop.j.admin.confirm_restored(pass_logged=True, actor="ann", reason="restored")
     with pytest.raises(TypeError, match="pass_logged"):
-        shop.j.confirm_restored(logs=shop.logs, pass_logged="no")  # type: ignore[arg-type]  # the mistake under test
+        shop.j.admin.confirm_restored(logs=shop.logs, pass_logged="no", actor="ann", reason="restored")  # type: ignore[arg-type]  # the mistake under test
 
     assert shop.stops_at() == "charge a"
     assert shop.sent == []

@@ -199,12 +199,12 @@ def test_repeated_or_outdated_request_changes_nothing(payroll: Payroll, clock: C
     assert payroll.admin.status().cursors[0].is_paused
 
 
-def test_paused_cursor_cannot_be_deleted_by_the_program(payroll: Payroll) -> None:
+def test_paused_cursor_cannot_be_deleted(payroll: Payroll) -> None:
     payroll.recover()
     pause(payroll)
 
     with pytest.raises(ValueError, match="is paused"):
-        payroll.j.delete_cursor("wages")
+        payroll.j.admin.move_cursor("wages", None, actor="ann", reason="retired")
 
 
 def test_only_a_cursor_that_runs_effects_can_be_paused(payroll: Payroll) -> None:

@@ -212,7 +212,7 @@ def test_async_function_with_a_blocking_connection_raises_before_any_write(j: Jo
     with pytest.raises(TypeError, match="async def"):
         catch_up(shop.model(apply), j)
 
-    assert j.cursors() == []
+    assert j.admin.consumers() == []
 
 
 def test_function_that_returns_a_coroutine_does_not_advance(j: Journal, shop: Shop) -> None:
@@ -464,7 +464,7 @@ def test_model_of_one_stream_starts_and_rebuilds_after_another_was_compacted(j: 
     j.store.compact("clicks", shop.sell(j, 98, stream="clicks"))
     with pytest.raises(CompactedCursorError):
         catch_up(shop.model(), j)
-    assert j.cursors() == []
+    assert j.admin.consumers() == []
 
     sales = shop.model(stream="till")
     catch_up(sales, j)
@@ -583,16 +583,16 @@ def test_erasure_waits_for_the_read_model_and_a_rebuild_omits_its_events(j: Jour
 def test_deleted_cursor_returns_unless_its_events_are_gone(j: Journal, shop: Shop) -> None:
     shop.sell(j, 1)
     catch_up(shop.model(), j)
-    j.delete_cursor("sales")
+    j.admin.move_cursor("sales", None, actor="ann", reason="retired")
     shop.sell(j, 2)
     catch_up(shop.model(insert_tenfold), j)
-    j.delete_cursor("sales")
+    j.admin.move_cursor("sales", None, actor="ann", reason="retired")
     j.store.compact("till", shop.sell(j, 3))
 
     with pytest.raises(CompactedCursorError):
         catch_up(shop.model(), j)
 
-    assert (shop.rows(), j.cursors()) == ([1, 20], [])
+    assert (shop.rows(), j.admin.consumers()) == ([1, 20], [])
 
 
 # Restores

@@ -658,7 +658,7 @@ def test_acknowledged_effect_is_accepted_without_asking_the_policy(j: Journal) -
         j.run_effect(("k", "a"), Stub(Boom("no")))
     record = j.get_effect(("k", "a"))
     assert record is not None
-    j.resolve(("k", "a"), Uncertain(), expected_position=record.position, reason="r")
+    j.admin.resolve(("k", "a"), Uncertain(), expected_position=record.position, actor="ann", reason="r")
 
     settled = j.recover(0, intents=intent_per_operation(Stub("m-1")), on_uncertain=unused())
 
@@ -673,7 +673,9 @@ def test_effect_acknowledged_during_its_run_is_accepted(j: Journal, reconcile: A
     def run() -> str:
         record = j.get_effect("first")
         assert record is not None
-        BackgroundCall(lambda: j.resolve("first", Uncertain(), expected_position=record.position, reason="r")).result()
+        BackgroundCall(
+            lambda: j.admin.resolve("first", Uncertain(), expected_position=record.position, actor="ann", reason="r")
+        ).result()
         return "late"
 
     settled = j.recover(
@@ -970,9 +972,9 @@ def test_outcome_that_lost_to_an_operator_does_not_start_the_next_effect(open_jo
     append(j, "a", "b")
 
     def overrule() -> None:
-        j.resolve("first", Uncertain(), expected_position=j.head(), reason="r")
+        j.admin.resolve("first", Uncertain(), expected_position=j.head(), actor="ann", reason="r")
         clock.advance(10 * 10**9)  # By its declaration, the attempt has ended.
-        j.resolve("first", NotPerformed("no"), expected_position=j.head(), reason="r")
+        j.admin.resolve("first", NotPerformed("no"), expected_position=j.head(), actor="ann", reason="r")
 
     never = unused()
     first = effect("first", lambda: BackgroundCall(overrule).result())

@@ -12,6 +12,7 @@ import journal
 from journal import Committed, Intent, Journal, NotPerformed, Settled
 from journal.admin import CursorStatus
 from journal.errors import CompactedCursorError
+from tests.support.cursors import delete_running_cursor, saved_cursors
 from tests.support.stubs import Clock, RecordingLogger, Stub
 from tests.support.threads import BackgroundCall, wait_until
 
@@ -187,7 +188,7 @@ def test_rewind_by_a_program_during_a_call_is_not_overwritten(mailer: Mailer, de
 
     def rewind() -> None:
         if deletes:
-            mailer.other.delete_cursor("mails")
+            delete_running_cursor(mailer.j, "mails")
         mailer.other.save_cursor("mails", 0)
 
     mailer.recover_around(rewind)
@@ -200,7 +201,7 @@ def test_cursor_that_is_deleted_during_a_call_is_not_created_again(mailer: Maile
 
     with pytest.raises(ValueError, match="was deleted"):
         mailer.recover(start="beginning")
-    assert (mailer.sent, mailer.j.cursors()) == (["ann"], [])
+    assert (mailer.sent, mailer.j.admin.consumers()) == (["ann"], [])
 
 
 @pytest.mark.parametrize("refused", ["bob", "cy"])
@@ -243,7 +244,7 @@ def test_changing_between_number_name_and_consume_repeats_and_skips_nothing(open
     assert script.sent == ["fay", "gus"]
 
 
-@pytest.mark.parametrize("history", ["cursor", "deleted cursor", "delete_cursor", "effect", "pruned effect"])
+@pytest.mark.parametrize("history", ["cursor", "deleted cursor", "effect", "pruned effect"])
 def test_new_name_runs_nothing_in_a_journal_with_a_history(mailer: Mailer, clock: Clock, history: str) -> None:
     mailer.order("ann")
     if history == "cursor":
@@ -251,9 +252,6 @@ def test_new_name_runs_nothing_in_a_journal_with_a_history(mailer: Mailer, clock
     elif history == "deleted cursor":
         mailer.recover(start="end")
         mailer.admin.move_cursor("mails", None, **BY)
-    elif history == "delete_cursor":
-        mailer.recover(start="end")
-        mailer.j.delete_cursor("mails")
     else:
         mailer.recover(0, intents=lambda _: [Intent("old key", lambda: None, idempotent=False)])
     if history == "pruned effect":
@@ -313,7 +311,7 @@ def test_invalid_call_runs_and_saves_nothing(mailer: Mailer) -> None:
     mailer.recover()
     mailer.recover("only ann", stream="ann")
     mailer.order("ann")
-    saved = mailer.j.cursors()
+    saved = saved_cursors(mailer.j)
     mistakes: dict[str, Callable[[], object]] = {
         "convert it with int": partial(mailer.recover, "12\n"),
         "belongs to all streams": partial(mailer.recover, stream="ann"),
@@ -327,7 +325,7 @@ def test_invalid_call_runs_and_saves_nothing(mailer: Mailer) -> None:
     for message, call in mistakes.items():
         with pytest.raises((TypeError, ValueError), match=message):
             call()
-    assert (mailer.sent, mailer.j.cursors()) == ([], saved)
+    assert (mailer.sent, saved_cursors(mailer.j)) == ([], saved)
 
 
 def test_new_name_runs_nothing_while_the_only_effect_has_no_outcome(mailer: Mailer) -> None:
@@ -339,7 +337,7 @@ def test_new_name_runs_nothing_while_the_only_effect_has_no_outcome(mailer: Mail
 
     settled = mailer.j.recover(0, intents=lambda _: [Intent("old key", old_release, idempotent=False)])
     assert settled.stopped is None
-    assert (mailer.sent, mailer.j.cursors()) == ([], [])
+    assert (mailer.sent, mailer.j.admin.consumers()) == ([], [])
 
 
 def test_overtaken_call_continues_after_the_events_that_were_forgotten(mailer: Mailer, clock: Clock) -> None:

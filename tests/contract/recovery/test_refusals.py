@@ -86,7 +86,9 @@ def test_refusal_does_not_hide_a_charge_that_the_lookup_finds(shop: Shop) -> Non
     assert (shop.record.phase, shop.record.reason, shop.record.proof) == ("uncertain", "refused", "ch_1")
     assert (shop.charge.count, shop.ship.count, shop.doubts) == (2, 0, [])
 
-    shop.j.resolve("charge", Accepted("ch_1"), expected_position=shop.record.position, reason="it was paid")
+    shop.j.admin.resolve(
+        "charge", Accepted("ch_1"), expected_position=shop.record.position, actor="ann", reason="it was paid"
+    )
     assert (shop.recover(), shop.charge.count, shop.ship.count) == (shop.position, 2, 1)
 
 
@@ -134,7 +136,9 @@ def test_next_refusal_is_final_once_an_operator_has_ruled_out_the_earlier_attemp
     shop.be_refused(Stub(None))
     assert reason_of(shop.recover(after=GRACE)) == "uncertain"
 
-    shop.j.resolve("charge", NotPerformed("no charge"), expected_position=shop.record.position, reason="checked")
+    shop.j.admin.resolve(
+        "charge", NotPerformed("no charge"), expected_position=shop.record.position, actor="ann", reason="checked"
+    )
 
     assert (shop.recover().failed_permanently, shop.charge.count, shop.ship.count, shop.doubts) == (1, 3, 0, [])
 
@@ -266,7 +270,9 @@ def test_declined_charge_is_not_accepted_for_a_retry_that_an_operator_allowed(
     shop.charge = Stub(first_response, CustomerLeftError())
     shop.be_refused(Stub("declined charge"))
     shop.recover(after=WINDOW)
-    shop.j.resolve("charge", NotPerformed("declined"), expected_position=shop.record.position, reason="try again")
+    shop.j.admin.resolve(
+        "charge", NotPerformed("declined"), expected_position=shop.record.position, actor="ann", reason="try again"
+    )
     shop.charge = Stub(TimeoutError())
 
     for after in (0, WINDOW):
@@ -284,7 +290,9 @@ def test_refusal_that_another_outcome_has_overtaken_is_logged(shop: Shop) -> Non
     recovery = BackgroundCall(shop.recover)
     retry.wait_until_entered()
 
-    shop.j.resolve("charge", Accepted("ch_1"), expected_position=shop.record.position, reason="found")
+    shop.j.admin.resolve(
+        "charge", Accepted("ch_1"), expected_position=shop.record.position, actor="ann", reason="found"
+    )
     retry.open()
     recovery.result()
 

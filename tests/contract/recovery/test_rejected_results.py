@@ -70,7 +70,7 @@ def test_failed_repeat_is_never_compensated_or_denied(j: Journal, error: Excepti
     assert (all(stops), refund.count) == (True, 0)
     assert record is not None
     with pytest.raises(EffectConflictError, match="succeeded"):
-        j.resolve("ship", NotPerformed(), expected_position=record.position, reason="checked")
+        j.admin.resolve("ship", NotPerformed(), expected_position=record.position, actor="ann", reason="checked")
 
 
 def test_interrupted_repeat_does_not_let_the_effect_give_up(j: Journal) -> None:

@@ -44,7 +44,7 @@ class LoggingAgency(Agency):
         self.back_up()
         self.recover()
         self.restore()
-        self.j.confirm_restored(logs=[self.log], **options)
+        self.j.admin.confirm_restored(logs=[self.log], **options, actor="ann", reason="restored")
 
     def only_charge(self) -> None:
         self.intents = lambda event: [self.charge(event), self.step(event, "tickets")]
@@ -72,7 +72,7 @@ def test_handled_failure_is_recorded_again_without_asking_the_provider(
     (original,) = agency.handled
     agency.restore()
     assert (agency.stop_reason(), agency.handled) == ("unresolved", [])
-    agency.j.confirm_restored(logs=[agency.log])
+    agency.j.admin.confirm_restored(logs=[agency.log], actor="ann", reason="restored")
 
     assert agency.stop_reason() is None
 
@@ -109,7 +109,7 @@ def test_handled_failure_stays_final_if_the_backup_has_it_as_uncertain(agency: L
     agency.decline()
     agency.recover()
     agency.restore()
-    agency.j.confirm_restored(logs=[agency.log])
+    agency.j.admin.confirm_restored(logs=[agency.log], actor="ann", reason="restored")
 
     with pytest.raises(EffectConflictError, match="Resolve it as not performed"):
         agency.admin.resolve(key("charge"), Accepted("receipt"), **BY)
@@ -213,12 +213,12 @@ def test_success_in_later_logs_raises_the_alarm_until_it_is_acknowledged(agency:
     agency.back_up()
     agency.recover()
     agency.restore()
-    agency.j.confirm_restored(without_logs=True)
+    agency.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     agency.decline()
     agency.recover()
     assert agency.requests == COMPENSATED[2:]
 
-    agency.j.confirm_restored(logs=[agency.log])
+    agency.j.admin.confirm_restored(logs=[agency.log], actor="ann", reason="restored")
 
     assert agency.admin.status().needs_operator
     with pytest.raises(EffectFailedError):
@@ -241,7 +241,7 @@ def test_logged_late_success_raises_the_alarm_and_sends_no_tickets(agency: Loggi
     with agency.log.open("a") as file:
         print(json.dumps(late), file=file)
     agency.restore()
-    agency.j.confirm_restored(logs=[agency.log])
+    agency.j.admin.confirm_restored(logs=[agency.log], actor="ann", reason="restored")
     if is_refunded:  # A second alarm would ask for a second refund.
         assert agency.admin.acknowledge(key("charge"), **BY)
 

@@ -280,7 +280,7 @@ def test_handled_failure_cannot_be_changed_or_sent_again(agency: Agency) -> None
     outcomes: list[Any] = [NotPerformed("no"), Accepted("paid"), Uncertain()]
     for outcome in outcomes:
         with pytest.raises(EffectConflictError, match="is final"):
-            j.resolve(charge.key, outcome, expected_position=charge.position, reason="checked")
+            j.admin.resolve(charge.key, outcome, expected_position=charge.position, actor="ann", reason="checked")
     with pytest.raises(EffectConflictError, match="is final"):
         j.clear_effect(charge.key, reason="try again")
     with pytest.raises(EffectFailedError):
@@ -311,7 +311,7 @@ def test_operators_reason_does_not_make_a_failure_handled(agency: Agency) -> Non
     time_out_first(agency)
     position = agency.get_effect("charge").position
 
-    agency.j.resolve(key("charge"), NotPerformed("no"), expected_position=position, reason="handled")
+    agency.j.admin.resolve(key("charge"), NotPerformed("no"), expected_position=position, actor="ann", reason="handled")
 
     assert len(agency.j.unfinished()) == agency.j.store.stats().unfinished == 1
 

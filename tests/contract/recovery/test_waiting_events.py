@@ -189,15 +189,13 @@ def test_slow_event_lets_the_later_ones_be_saved_as_settled(payroll: Payroll, mo
         payroll.wait_for("ann 1")
 
 
-@pytest.mark.parametrize("change", ["rewind", "save_cursor", "delete_cursor", "delete"])
+@pytest.mark.parametrize("change", ["rewind", "save_cursor", "delete"])
 def test_cursor_that_is_replaced_reads_all_events_again(payroll: Payroll, change: str) -> None:
     payroll.add("cat 1")
     payroll.block_ann()
 
     if change == "save_cursor":
         payroll.j.save_cursor("wages", 0)
-    elif change == "delete_cursor":
-        payroll.j.delete_cursor("wages")
     else:
         payroll.admin.move_cursor("wages", 0 if change == "rewind" else None, **BY)
     assert change == "save_cursor" or stored_rows(payroll) == []
@@ -318,7 +316,7 @@ def test_backup_keeps_which_events_wait(payroll: Payroll, open_journal: Callable
     journal.restore(tmp_path / "backup", tmp_path / "restored")
     restored = Payroll(open_journal(tmp_path / "restored"), payroll.log)
     restored.options["reconcile"] = raising(NotPerformed("not found"))
-    restored.j.confirm_restored(without_logs=True)
+    restored.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
 
     assert list(restored.j.store.verify()) == []
     restored.recover(on_uncertain="continue")
@@ -729,7 +727,9 @@ def test_answer_for_an_event_whose_end_was_not_saved_yet_runs_it_again(payroll: 
 def test_answers_of_the_program_leave_the_delay_between_attempts(payroll: Payroll) -> None:
     def on_unresolved(intent: Intent, record: Any) -> str:
         if record is not None and record.phase == "intent":
-            payroll.j.resolve(intent.key, NotPerformed("no"), expected_position=record.position, reason="asked")
+            payroll.j.admin.resolve(
+                intent.key, NotPerformed("no"), expected_position=record.position, actor="ann", reason="asked"
+            )
         return "retry"
 
     payroll.block_ann(TimeoutError())

@@ -37,11 +37,11 @@ def work(shop: Shop, carrier: Stub, **options: Any) -> str | None:
 
 def lose_work(shop: Shop, carrier: Stub, **options: Any) -> None:
     shop.lose(lambda: work(shop, carrier, **options))
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
 
 
 def may_have_shipped(shop: Shop) -> bool:
-    detail = shop.j.admin.effect("ship")
+    detail = shop.j.admin.describe_effect("ship")
     assert detail is not None
     return detail.may_have_happened
 
@@ -57,7 +57,7 @@ def test_logged_permanent_failure_is_recorded_again(shop: Shop, options: Any) ->
     (failed,) = shop.j.effects(phase="failed")
     assert (failed.reason, failed.error) == ("permanent", "PermissionError: no such address")
     assert "Traceback" not in shop.logs[0].read_text()
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     assert shop.j.admin.status().lost_effects == 0
 
 
@@ -66,7 +66,7 @@ def test_logged_permanent_failure_counts_if_its_error_was_removed_from_the_logs(
     shop.lose(lambda: work(shop, carrier, idempotent="forever"))
     (log,) = shop.logs
     log.write_text(log.read_text().replace(" error='PermissionError: no such address'", ""))
-    shop.j.confirm_restored(logs=[log])
+    shop.j.admin.confirm_restored(logs=[log], actor="ann", reason="restored")
 
     work(shop, carrier, idempotent="forever")
 
@@ -81,8 +81,8 @@ def test_direct_call_gets_its_logged_failure_again_if_the_logs_are_read_twice(sh
             shop.j.effect("ship", run=carrier, permanent=PermissionError)
 
     shop.lose(ship)
-    shop.j.confirm_restored(logs=shop.logs)
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     ship()
     assert (carrier.count, may_have_shipped(shop)) == (1, False)
 
@@ -97,7 +97,7 @@ def test_logged_permanent_failure_ends_the_open_attempt_in_the_backup(shop: Shop
     carrier = Stub(back_up_and_decline, "shipped")
     work(shop, carrier, reconcile=lookup, **options)
     shop.restore()
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
 
     assert work(shop, carrier, reconcile=lookup, **options) is None
 
@@ -118,7 +118,7 @@ def test_logged_permanent_failure_prevents_the_retry_of_an_idempotent_effect(
         shop.back_up()
     work(shop, carrier, idempotent="forever")
     shop.restore()
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
 
     assert work(shop, carrier, idempotent="forever") is None
 

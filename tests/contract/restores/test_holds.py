@@ -106,7 +106,7 @@ class Service:
         self.is_down = False
 
     def confirm(self, **options: Any) -> None:
-        self.j.confirm_restored(logs=[self.log], **options)
+        self.j.admin.confirm_restored(logs=[self.log], **options, actor="ann", reason="restored")
 
     def lose(self, work: Callable[[], object]) -> None:
         self.back_up()
@@ -250,7 +250,7 @@ def test_allowed_change_counts_as_back(service: Service) -> None:
     service.lose(lambda: service.j.append("ann", "renewed at 9:00", op_id="1"))
     service.j.append("ann", "renewed at 9:05", op_id="1")
 
-    service.j.confirm_restored(ignore_changes=["event"])
+    service.j.admin.confirm_restored(ignore_changes=["event"], actor="ann", reason="restored")
 
     assert service.release() == 1
 
@@ -494,7 +494,7 @@ def test_pause_that_was_resumed_holds_nothing_in_any_order_of_the_files(service:
     other.write_text("".join(line for line in lines if '"resume"' in line))
     service.log.write_text("".join(line for line in lines if '"resume"' not in line))
 
-    service.j.confirm_restored(logs=[other, service.log])
+    service.j.admin.confirm_restored(logs=[other, service.log], actor="ann", reason="restored")
 
     assert service.held == 0
 
@@ -715,7 +715,7 @@ def test_enqueued_event_of_a_held_stream_waits_alone(postgres_url: str, tmp_path
     journal.restore(service.backup, f"{postgres_url}_restored")
 
     with service.open(f"{postgres_url}_restored") as j:
-        j.confirm_restored(logs=[service.log])
+        j.admin.confirm_restored(logs=[service.log], actor="ann", reason="restored")
         for stream, text in [("ann", "new"), ("bob", "new"), ("ann", "lost")]:
             service.enqueue(j, stream, text)
         assert j.drain() == 2
@@ -733,7 +733,7 @@ def test_discarded_outbox_entry_is_not_appended(postgres_url: str, tmp_path: Pat
 
     with service.open(f"{postgres_url}_restored", validate=lambda *_: None) as j:
         admin = j.admin
-        j.confirm_restored(logs=[service.log])
+        j.admin.confirm_restored(logs=[service.log], actor="ann", reason="restored")
         assert (j.drain(), admin.release(give_up=True, **BY).still_held) == (0, 1)
 
         admin.discard_outbox(admin.outbox()[0].id, **BY)
@@ -749,7 +749,7 @@ def test_discarded_outbox_entry_that_was_appended_early_is_listed(postgres_url: 
 
     with service.open(f"{postgres_url}_restored", validate=lambda *_: None) as j:
         j.drain()
-        j.confirm_restored(logs=[service.log])
+        j.admin.confirm_restored(logs=[service.log], actor="ann", reason="restored")
 
     (status,) = run_json("status", f"{postgres_url}_restored")
     assert [(loss["kind"], loss["op_id"]) for loss in status["lost"]] == [
@@ -808,7 +808,7 @@ def test_restore_that_was_confirmed_without_holds_gets_them_from_its_logs(servic
     service.back_up()
     service.owe("ann")
     service.restore()
-    service.j.confirm_restored(without_logs=True)
+    service.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     assert service.held == 0
 
     service.confirm()
@@ -851,7 +851,7 @@ def test_loss_that_is_confirmed_during_a_release_keeps_its_stream_held(
     first_log.write_text(service.log.read_text())
     service.j.append("ann", "cancelled", op_id="2")
     service.restore()
-    service.j.confirm_restored(logs=[first_log])
+    service.j.admin.confirm_restored(logs=[first_log], actor="ann", reason="restored")
     service.owe("ann")
     confirm = partial(service.admin.confirm_restored, logs=[service.log], **BY)
     races.before(release, "_excuse_late_timers", confirm)

@@ -29,12 +29,12 @@ def test_without_a_rotated_file_the_confirmation_is_refused_and_no_effect_runs(s
     monday, tuesday, wednesday = lose_three_days(shop)
 
     with pytest.raises(ValueError, match="--max-missing 2 or max_missing=2"):
-        shop.j.confirm_restored(logs=[monday, wednesday])
+        shop.j.admin.confirm_restored(logs=[monday, wednesday], actor="ann", reason="restored")
     with pytest.raises(journal.EffectUnresolvedError):
         shop.j.effect("tuesday", run=shop.send)
     assert shop.j.admin.status().lost_effects == 0
 
-    shop.j.confirm_restored(logs=[monday, tuesday, wednesday])
+    shop.j.admin.confirm_restored(logs=[monday, tuesday, wednesday], actor="ann", reason="restored")
     assert shop.j.effect("tuesday", run=shop.send) == journal.Uncertain()
     assert shop.sent == ["monday", "tuesday", "wednesday"]
 
@@ -46,11 +46,11 @@ def test_max_missing_limits_only_the_first_confirmation(shop: Shop) -> None:
     async def confirm() -> None:
         async with journal.open_async(shop.location) as j:
             with pytest.raises(ValueError, match="max_missing must be at least 0"):
-                await j.confirm_restored(max_missing=-1)
+                await j.admin.confirm_restored(max_missing=-1, actor="ann", reason="restored")
             with pytest.raises(ValueError, match="max_missing=2"):
-                await j.confirm_restored(logs=[monday, wednesday], max_missing=1)
-            await j.confirm_restored(logs=[monday, wednesday], max_missing=2)
-            await j.confirm_restored(logs=[tuesday])
+                await j.admin.confirm_restored(logs=[monday, wednesday], max_missing=1, actor="ann", reason="restored")
+            await j.admin.confirm_restored(logs=[monday, wednesday], max_missing=2, actor="ann", reason="restored")
+            await j.admin.confirm_restored(logs=[tuesday], actor="ann", reason="restored")
 
     asyncio.run(confirm())
     with journal.open(shop.location) as j:
@@ -80,27 +80,27 @@ def test_logs_from_between_two_restores_are_not_enough(shop: Shop, targets: list
     saturday = work(shop, "saturday")
     work(shop, "sunday")
     since_backup = lose_three_days(shop)
-    shop.j.confirm_restored(logs=since_backup)
+    shop.j.admin.confirm_restored(logs=since_backup, actor="ann", reason="restored")
     thursday = work(shop, "thursday")
     shop.restore()
 
     with pytest.raises(ValueError, match="begin after an earlier restore"):
-        shop.j.confirm_restored(logs=[thursday])
+        shop.j.admin.confirm_restored(logs=[thursday], actor="ann", reason="restored")
     with pytest.raises(ValueError, match="before the backup does"):
-        shop.j.confirm_restored(logs=[saturday, thursday])
-    shop.j.confirm_restored(logs=[*since_backup, thursday])
+        shop.j.admin.confirm_restored(logs=[saturday, thursday], actor="ann", reason="restored")
+    shop.j.admin.confirm_restored(logs=[*since_backup, thursday], actor="ann", reason="restored")
 
 
 def test_gap_in_the_backup_does_not_count_as_records(shop: Shop, targets: list[Any], tmp_path: Path) -> None:
     targets.insert(0, tmp_path / "earlier")
     logs = lose_three_days(shop)
-    shop.j.confirm_restored(logs=logs)
+    shop.j.admin.confirm_restored(logs=logs, actor="ann", reason="restored")
     work(shop, "thursday")
     shop.back_up()
     shop.restore()
 
     with pytest.raises(ValueError, match="max_missing=2,"):
-        shop.j.confirm_restored(logs=logs)
+        shop.j.admin.confirm_restored(logs=logs, actor="ann", reason="restored")
 
 
 def test_line_that_only_refers_to_a_record_does_not_replace_its_missing_line(shop: Shop) -> None:
@@ -108,4 +108,4 @@ def test_line_that_only_refers_to_a_record_does_not_replace_its_missing_line(sho
     tuesday.write_text(f"effect_reused journal_id={shop.j.journal_id!r} position=4 key='tuesday'\n")
 
     with pytest.raises(ValueError, match="max_missing=2"):
-        shop.j.confirm_restored(logs=[monday, tuesday, wednesday])
+        shop.j.admin.confirm_restored(logs=[monday, tuesday, wednesday], actor="ann", reason="restored")

@@ -40,7 +40,7 @@ def mail(shop: Shop) -> None:
 
 def lose_mail(shop: Shop) -> None:
     shop.lose(lambda: mail(shop))
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
 
 
 def sell(tx: Transaction, customer: str) -> None:
@@ -86,7 +86,7 @@ def test_customer_who_paid_and_has_no_seat_raises_the_alarm(targets: list[Any], 
         buy("ann")
         with pytest.raises(Refused):
             buy("bob")
-        shop.j.confirm_restored(logs=shop.logs)
+        shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
         shop.j.recover("payments", intents=payments)
         shop.j.recover("payments", intents=payments)  # The seat's release is a new event.
         shop.j.admin.release(give_up=True, **BY)
@@ -114,7 +114,7 @@ def test_effect_of_the_branch_that_a_lost_step_had_chosen_raises_the_alarm(shop:
         shop.j.recover("shipping", intents=intents)
 
     shop.lose(lambda: ship("post"))
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     ship("courier")
     shop.close()
 
@@ -133,7 +133,7 @@ def test_failed_effect_is_missing_only_if_it_may_have_happened(
             shop.j.effect("k", run=Stub(error("no")), reconcile=shop.find, permanent=DeclinedError)
 
     shop.lose(fail)
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
 
     assert health(shop) == expected
 
@@ -143,7 +143,7 @@ def test_missing_effects_are_acknowledged_only_after_the_confirmation(shop: Shop
     with pytest.raises(ValueError, match="unconfirmed"):
         shop.j.admin.acknowledge_lost(**BY)
 
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
 
     assert health(shop) == "alarm"
     assert (shop.j.admin.acknowledge_lost(**BY), health(shop)) == (1, "clear")
@@ -151,7 +151,7 @@ def test_missing_effects_are_acknowledged_only_after_the_confirmation(shop: Shop
 
 def test_one_effect_is_acknowledged_by_its_key(shop: Shop) -> None:
     shop.lose(lambda: [shop.j.effect(("mail", number), run=shop.send) for number in (1, 2)])
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     shop.close()
     command = ("effects", "acknowledge", shop.location, "--reason", "kept", "--actor", "ann")
 
@@ -169,7 +169,7 @@ def test_one_effect_is_acknowledged_by_its_key(shop: Shop) -> None:
 )
 def test_late_repeat_of_a_refunded_charge_ships_nothing(shop: Shop, options: dict[str, Any]) -> None:
     shop.lose(lambda: order(shop, **options))
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     admin = shop.j.admin
     admin.release(give_up=True, **BY)
     assert admin.acknowledge_lost(**BY) == 2
@@ -190,12 +190,12 @@ def test_late_repeat_of_a_refunded_charge_ships_nothing(shop: Shop, options: dic
 def test_acknowledged_attempt_that_is_open_in_the_backup_is_not_retried(shop: Shop) -> None:
     shop.j.run_effect("k", shop.back_up)
     shop.restore()
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     shop.j.admin.acknowledge("k", **BY)
 
     with pytest.raises(EffectUnresolvedError):
         shop.j.run_effect("k", shop.send)
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
 
     assert (shop.doubt(), shop.sent, shop.j.admin.status().lost_effects) == (LATE_REPEAT, [], 0)
 
@@ -217,10 +217,10 @@ def test_further_logs_keep_an_acknowledgement_and_raise_the_alarm_for_other_effe
     first = shop.j.run_effect("k", lambda: str(shop.rotate_log("first.log")))
     shop.j.effect("other", run=shop.send)
     shop.restore()
-    shop.j.confirm_restored(logs=[first])
+    shop.j.admin.confirm_restored(logs=[first], actor="ann", reason="restored")
     shop.j.admin.acknowledge_lost(**BY)
 
-    shop.j.confirm_restored(logs=[first, *shop.logs])
+    shop.j.admin.confirm_restored(logs=[first, *shop.logs], actor="ann", reason="restored")
 
     assert shop.j.admin.status().missing_effects == 1
     mail(shop)
@@ -240,7 +240,7 @@ def test_acknowledgement_survives_a_second_restore(shop: Shop, backup: str, was_
     if was_repeated:
         mail(shop)
     shop.restore()
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     shop.j.admin.release(give_up=True, **BY)
     assert health(shop) == "clear"
 
@@ -261,6 +261,6 @@ def test_effect_that_succeeded_after_its_acknowledgement_can_go_missing_again(sh
     else:
         shop.j.admin.resolve("k", Accepted("mail"), **BY)
     shop.restore()
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
 
     assert (health(shop), len(shop.sent)) == ("alarm", 1 + is_resent)

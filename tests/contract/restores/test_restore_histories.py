@@ -109,7 +109,7 @@ def test_logged_attempt_without_an_outcome_is_not_repeated(
     shop: Shop, lost: list[Action], redo: Action, expected: str
 ) -> None:
     shop.lose(lambda: perform(shop, lost))
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     redo(shop)
     assert (shop.sent, outcome(shop)) == (["mail"], expected)
 
@@ -120,10 +120,10 @@ def test_reason_of_an_operator_is_not_read_as_a_logged_outcome(shop: Shop) -> No
         for reason in ("not-performed", "arguments-changed"):
             record = shop.j.get_effect("k")
             assert record is not None
-            shop.j.resolve("k", Uncertain(), expected_position=record.position, reason=reason)
+            shop.j.admin.resolve("k", Uncertain(), expected_position=record.position, actor="ann", reason=reason)
 
     shop.lose(give_up)
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     look_up(shop)
     assert outcome(shop) == "found"
 
@@ -143,14 +143,14 @@ def test_logged_outcome_of_a_disconnected_process_counts(
     # These lines need an outage of a server, so make them from the line of the refusal.
     (log,) = shop.logs
     log.write_text(log.read_text().replace("effect_failed", event).replace("not-performed", reason))
-    shop.j.confirm_restored(logs=[log])
+    shop.j.admin.confirm_restored(logs=[log], actor="ann", reason="restored")
     redo(shop)
     assert outcome(shop) == expected
 
 
 def test_logged_idempotent_attempt_is_looked_up_when_new_effects_are_not(shop: Shop) -> None:
     shop.lose(lambda: time_out(shop, idempotent="forever"))
-    shop.j.confirm_restored(logs=shop.logs, look_up_for=0)
+    shop.j.admin.confirm_restored(logs=shop.logs, look_up_for=0, actor="ann", reason="restored")
     look_up(shop, idempotent="forever")
     assert (shop.sent, outcome(shop)) == (["mail"], "found")
 
@@ -158,14 +158,14 @@ def test_logged_idempotent_attempt_is_looked_up_when_new_effects_are_not(shop: S
 def test_idempotent_effect_that_was_refused_in_the_backup_is_retried_without_a_lookup(shop: Shop) -> None:
     be_refused(shop, idempotent="forever")
     shop.lose()
-    shop.j.confirm_restored(without_logs=True)
+    shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     look_up(shop, idempotent="forever")
     assert outcome(shop) == "mail"
 
 
 def test_refusal_is_retried_after_a_lookup_has_ruled_out_the_logged_attempt(shop: Shop) -> None:
     shop.lose(lambda: time_out(shop, idempotent=30))
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     be_refused(shop, idempotent=30, reconcile=refuse)
     send(shop, idempotent=30)
     assert outcome(shop) == "mail"
@@ -175,9 +175,9 @@ def test_refused_repeat_may_have_happened_if_the_backup_is_empty(shop: Shop) -> 
     shop.back_up()
     send(shop, idempotent="forever")
     shop.restore()
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     be_refused(shop, idempotent="forever")
-    detail = shop.j.admin.effect("k")
+    detail = shop.j.admin.describe_effect("k")
     assert detail is not None
     assert detail.may_have_happened
 
@@ -189,7 +189,7 @@ def test_cleared_effect_waits_for_the_confirmation_and_then_runs_without_a_looku
     with pytest.raises(journal.EffectUnresolvedError) as raised:
         shop.j.effect("k", run=shop.send)
     assert raised.value.reason == "restored"
-    shop.j.confirm_restored(without_logs=True)
+    shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     look_up(shop)
     assert shop.sent == ["mail", "mail"]
 
@@ -198,7 +198,7 @@ def test_denying_the_attempt_in_the_backup_does_not_rule_out_a_lost_one(shop: Sh
     call(shop, lambda: 1 / 0)
     become_uncertain(shop)
     shop.lose(lambda: perform(shop, [deny, send]))
-    shop.j.confirm_restored(without_logs=True)
+    shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     deny(shop)
     look_up(shop)
     assert shop.sent == ["mail"]
@@ -213,7 +213,7 @@ def test_waiting_effect_reports_the_restore_rather_than_its_grace_period(shop: S
 
 def test_logged_effect_without_a_lookup_does_not_wait_for_its_grace_period(shop: Shop) -> None:
     shop.lose(lambda: send(shop))
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     assert shop.j.effect("k", run=shop.send, grace=60) == Uncertain()
 
 
@@ -236,7 +236,7 @@ def test_effect_without_an_attempt_after_the_backup_is_not_lost(
 ) -> None:
     perform(shop, saved)
     shop.lose(lambda: perform(shop, lost))
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     assert lost_effects(shop) == 0
 
 
@@ -247,28 +247,28 @@ def test_refusal_of_the_attempt_in_the_backup_is_not_a_lost_effect(shop: Shop) -
 
     call(shop, back_up_and_refuse)
     shop.restore()
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     assert lost_effects(shop) == 0
 
 
 def test_open_effect_is_no_longer_lost_once_its_lookup_finds_it(shop: Shop) -> None:
     call(shop, shop.back_up)
     shop.restore()
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     assert lost_effects(shop) == 1
     look_up(shop)
     assert lost_effects(shop) == 0
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     assert lost_effects(shop) == 0
 
 
 def test_effect_is_not_lost_if_the_logs_are_read_during_its_lookup(shop: Shop) -> None:
     def read_logs_and_find() -> str:
-        shop.j.confirm_restored(logs=shop.logs)
+        shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
         return "found"
 
     shop.lose(lambda: send(shop))
-    shop.j.confirm_restored(without_logs=True, trust_lookups=True)
+    shop.j.admin.confirm_restored(without_logs=True, trust_lookups=True, actor="ann", reason="restored")
     shop.j.effect("k", run=shop.send, reconcile=read_logs_and_find)
     assert (outcome(shop), lost_effects(shop)) == ("found", 0)
 
@@ -276,10 +276,10 @@ def test_effect_is_not_lost_if_the_logs_are_read_during_its_lookup(shop: Shop) -
 @pytest.mark.parametrize("key", ["k", ("mail", 7)], ids=str)
 def test_effect_that_was_redone_and_pruned_is_not_lost(shop: Shop, key: Any) -> None:
     shop.lose(lambda: shop.j.effect(key, run=shop.send))
-    shop.j.confirm_restored(without_logs=True, trust_lookups=True)
+    shop.j.admin.confirm_restored(without_logs=True, trust_lookups=True, actor="ann", reason="restored")
     shop.j.effect(key, run=shop.send, reconcile=shop.find)
     assert shop.j.store.prune_effects(settled_before=shop.clock() + 1) == 1
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     assert lost_effects(shop) == 0
 
 
@@ -292,18 +292,18 @@ def test_later_logs_report_nothing_about_an_effect_that_happened_once(
     shop: Shop, lost: Action, redone: list[Action]
 ) -> None:
     shop.lose(lambda: lost(shop))
-    shop.j.confirm_restored(without_logs=True, trust_lookups=True)
+    shop.j.admin.confirm_restored(without_logs=True, trust_lookups=True, actor="ann", reason="restored")
     perform(shop, redone)
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     assert (shop.sent, lost_effects(shop)) == (["mail"], 0)
     assert "lost_effect_repeated" not in shop.logs[0].read_text()
 
 
 def test_later_logs_do_not_report_the_repeat_of_an_idempotent_effect(shop: Shop) -> None:
     shop.lose(lambda: send(shop, idempotent="forever"))
-    shop.j.confirm_restored(without_logs=True)
+    shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     send(shop, idempotent="forever")
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     assert shop.sent == ["mail", "mail"]
     assert "lost_effect_repeated" not in shop.logs[0].read_text()
 
@@ -315,7 +315,7 @@ def test_later_logs_do_not_report_the_repeat_of_an_idempotent_effect(shop: Shop)
 def test_idempotency_window_starts_at_the_earliest_logged_attempt(shop: Shop, readings: str) -> None:
     shop.lose(lambda: send(shop, idempotent=90))
     shop.rotate_log("older")
-    shop.j.confirm_restored(without_logs=True)
+    shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     shop.j.append("orders", Placed(), op_id="later")
     shop.back_up()
     send(shop, idempotent=90)  # After 60 seconds, the provider ignores a duplicate.
@@ -342,7 +342,7 @@ def test_order_of_reading_the_logs_does_not_decide_whether_a_found_result_is_acc
 ) -> None:
     shop.lose(lambda: older(shop))
     shop.rotate_log("older")
-    shop.j.confirm_restored(without_logs=True)
+    shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     perform(shop, newer)
     shop.restore()
     shop.rotate_log("newer")
@@ -359,31 +359,31 @@ def test_logged_doubt_prevents_a_repeat_without_the_logs_that_caused_it(
     shop.clock.advance(60)
     shop.j.append("orders", Placed(), op_id="later")
     shop.back_up()  # A window that started now would still be open after the next restore.
-    shop.j.confirm_restored(logs=[shop.rotate_log("older")])
+    shop.j.admin.confirm_restored(logs=[shop.rotate_log("older")], actor="ann", reason="restored")
     send(shop, idempotent=90)
     shop.restore()
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     send(shop, idempotent=90)
     assert (shop.sent, outcome(shop)) == (["mail"], doubt)
 
 
 def test_logged_doubt_does_not_hide_the_attempt_that_explains_a_found_result(shop: Shop) -> None:
     shop.lose(lambda: time_out(shop))
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     become_uncertain(shop)
     shop.restore()
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     look_up(shop)
     assert outcome(shop) == "found"
 
 
 def test_logged_doubt_about_a_found_result_does_not_close_the_idempotency_window(shop: Shop) -> None:
     shop.lose()
-    shop.j.confirm_restored(without_logs=True)
+    shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     send(shop, idempotent=600, reconcile=lambda: "another mail")
     assert outcome(shop) == "found-after-restore"
     shop.restore()
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     send(shop, idempotent=600)
     assert outcome(shop) == "mail"
 
@@ -395,12 +395,12 @@ def test_call_with_changed_arguments_is_stopped_again_after_the_next_restore(sho
         return str(shop.j.recover(intents=lambda _: [intent]).stopped)
 
     shop.lose(lambda: pay("first"))
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     assert "(conflict)" in pay("second")
     if is_allowed:
-        shop.j.confirm_restored(ignore_changes=["request"])
+        shop.j.admin.confirm_restored(ignore_changes=["request"], actor="ann", reason="restored")
     shop.restore()
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     assert "(conflict)" in pay("second")
     assert shop.sent == ["first"]
 
@@ -410,10 +410,10 @@ def test_call_with_changed_arguments_is_stopped_again_after_the_next_restore(sho
 
 def test_second_confirmation_does_not_make_newer_events_look_up(shop: Shop) -> None:
     shop.lose()
-    shop.j.confirm_restored(without_logs=True)
+    shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     cursor = shop.j.head()
     shop.j.append("orders", Placed(), op_id="new")
-    shop.j.confirm_restored(look_up_for=0)
+    shop.j.admin.confirm_restored(look_up_for=0, actor="ann", reason="restored")
     intent = Intent("k", run=shop.send, reconcile=lambda: "another mail")
     shop.j.recover(cursor, intents=lambda _: [intent])
     assert shop.sent == ["mail"]
@@ -421,7 +421,7 @@ def test_second_confirmation_does_not_make_newer_events_look_up(shop: Shop) -> N
 
 def test_restored_reports_the_end_of_the_lookups(shop: Shop) -> None:
     def look_up_until(seconds: int) -> datetime | None:
-        shop.j.confirm_restored(without_logs=True, look_up_for=seconds)
+        shop.j.admin.confirm_restored(without_logs=True, look_up_for=seconds, actor="ann", reason="restored")
         restored = shop.j.admin.restored()
         assert restored is not None
         return restored.look_up_until
@@ -434,13 +434,13 @@ def test_restored_reports_the_end_of_the_lookups(shop: Shop) -> None:
 def test_restore_can_be_confirmed_with_a_clock_at_zero(shop: Shop, tmp_path: Path) -> None:
     shop.j.store.backup(tmp_path / "copy")
     with journal.open(tmp_path / "copy", clock=lambda: 0) as j:
-        j.confirm_restored(without_logs=True)
+        j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
         assert j.effect("k", run=shop.send) == Accepted("mail", "run")
 
 
 def test_confirming_again_needs_no_write(shop: Shop) -> None:
     shop.lose()
-    shop.j.confirm_restored(without_logs=True)
+    shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     shop.close()
     with journal.open(shop.location, readonly=True) as j:
         assert not j.admin.confirm_restored(actor="ann", reason="to be sure")
@@ -451,7 +451,9 @@ def test_confirming_again_needs_no_write(shop: Shop) -> None:
 
 def test_empty_log_file_is_accepted_beside_another(shop: Shop) -> None:
     shop.lose(lambda: send(shop))
-    shop.j.confirm_restored(logs=[shop.rotate_log("older"), shop.rotate_log("empty")])
+    shop.j.admin.confirm_restored(
+        logs=[shop.rotate_log("older"), shop.rotate_log("empty")], actor="ann", reason="restored"
+    )
     assert lost_effects(shop) == 1
 
 
@@ -462,14 +464,14 @@ def test_logs_with_only_the_warning_of_a_failed_effect_confirm_nothing(shop: Sho
     assert warnings
     log.write_text("".join(warnings))
     with pytest.raises(ValueError, match="no info lines"):
-        shop.j.confirm_restored(logs=[log])
+        shop.j.admin.confirm_restored(logs=[log], actor="ann", reason="restored")
 
 
 def test_line_that_reports_no_commit_does_not_count_as_an_info_line(shop: Shop) -> None:
     shop.lose()
     shop.logs[0].write_text(f"order_is_late journal_id={shop.j.journal_id!r} position=1\n")
     with pytest.raises(ValueError, match="no info lines"):
-        shop.j.confirm_restored(logs=shop.logs)
+        shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
 
 
 @pytest.mark.parametrize(
@@ -486,7 +488,7 @@ def test_line_that_is_about_no_record_of_the_journal_is_ignored(shop: Shop, line
     shop.lose()
     with shop.logs[0].open("a") as log:
         log.write(line.format(own=shop.j.journal_id, other="0" * 32) + "\n")
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     assert lost_effects(shop) == 0
 
 
@@ -497,5 +499,5 @@ def test_line_with_an_impossible_value_confirms_nothing(shop: Shop, tmp_path: Pa
     damaged = tmp_path / "damaged.log"
     damaged.write_text(json.dumps({"event": "effect_intended", **fields, **damage}) + "\n")
     with pytest.raises(ValueError, match="cannot read line 1"):
-        shop.j.confirm_restored(logs=[damaged])
+        shop.j.admin.confirm_restored(logs=[damaged], actor="ann", reason="restored")
     assert shop.j.admin.status().restore_unconfirmed

@@ -52,7 +52,7 @@ def be_refused(shop: Shop) -> None:
 
 def restore(shop: Shop, **options: Any) -> None:
     shop.restore()
-    shop.j.confirm_restored(logs=shop.logs, **options)
+    shop.j.admin.confirm_restored(logs=shop.logs, **options, actor="ann", reason="restored")
     shop.clock.advance(GRACE)
 
 
@@ -83,7 +83,7 @@ def test_refusal_in_the_backup_is_looked_up(shop: Shop, has_logged_success: bool
     be_refused(shop)
     shop.back_up()
     if has_logged_success:
-        shop.j.resolve("k", Accepted("ch_1"), expected_position=shop.j.head(), reason="it was paid")
+        shop.j.admin.resolve("k", Accepted("ch_1"), expected_position=shop.j.head(), actor="ann", reason="it was paid")
     restore(shop)
 
     charge(shop, "charged again", answer)
@@ -113,7 +113,9 @@ def test_refusal_in_the_old_logs_is_neither_sent_again_nor_accepted(
     if history == "found":
         charge(shop, "charged again", "ch_1")
     if history == "acknowledged":
-        shop.j.resolve("k", Uncertain(), expected_position=shop.j.head(), reason="the bank cannot tell")
+        shop.j.admin.resolve(
+            "k", Uncertain(), expected_position=shop.j.head(), actor="ann", reason="the bank cannot tell"
+        )
     restore(shop)
     if history == "window closed":
         shop.clock.advance(WINDOW)

@@ -22,7 +22,7 @@ WEEK = 7 * 86_400
 
 def test_retry_after_the_confirmation_is_uncertain_and_keeps_the_found_result(shop: Shop) -> None:
     shop.lose(lambda: shop.j.effect("k", run=shop.send))
-    shop.j.confirm_restored(without_logs=True)
+    shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     shop.j.effect("k", run=shop.send, reconcile=shop.find)
     assert (shop.sent, shop.doubt()) == (["mail"], ("found-after-restore", "mail"))
 
@@ -30,24 +30,30 @@ def test_retry_after_the_confirmation_is_uncertain_and_keeps_the_found_result(sh
 @pytest.mark.parametrize("has_logs", [False, True])
 def test_found_result_is_accepted_if_it_is_logged_or_trusted(shop: Shop, has_logs: bool) -> None:
     shop.lose(lambda: shop.j.effect("k", run=shop.send))
-    shop.j.confirm_restored(logs=shop.logs if has_logs else (), without_logs=not has_logs, trust_lookups=not has_logs)
-    shop.j.confirm_restored(without_logs=True)
+    shop.j.admin.confirm_restored(
+        logs=shop.logs if has_logs else (),
+        without_logs=not has_logs,
+        trust_lookups=not has_logs,
+        actor="ann",
+        reason="restored",
+    )
+    shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     assert shop.j.effect("k", run=shop.send, reconcile=shop.find) == Accepted("mail", "reconcile")
 
 
 def test_logged_effect_without_a_lookup_is_uncertain_even_after_the_window(shop: Shop) -> None:
     shop.lose(lambda: shop.j.effect("k", run=shop.send))
-    shop.j.confirm_restored(logs=shop.logs, look_up_for=0)
+    shop.j.admin.confirm_restored(logs=shop.logs, look_up_for=0, actor="ann", reason="restored")
     assert shop.j.admin.status().lost_effects == 1
     shop.j.effect("k", run=shop.send)
     assert (shop.sent, shop.doubt()) == (["mail"], ("result-lost", None))
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     assert shop.j.admin.status().lost_effects == 0
 
 
 def test_logged_success_is_uncertain_if_its_lookup_denies_it(shop: Shop) -> None:
     shop.lose(lambda: shop.j.effect("k", run=shop.send))
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     shop.j.effect("k", run=shop.send, reconcile=refuse)
     assert (shop.sent, shop.doubt()) == (["mail"], ("success-denied", None))
     assert shop.j.admin.status().lost_effects == 0
@@ -57,7 +63,7 @@ def test_logged_success_is_uncertain_if_its_lookup_denies_it(shop: Shop) -> None
 def test_logged_idempotent_effect_runs_again_only_within_its_window(shop: Shop, window: int, requests: int) -> None:
     intents = [Intent("k", run=shop.send, idempotent=window)]
     shop.lose(lambda: shop.j.recover(0, intents=lambda _: intents))
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     shop.j.recover(0, intents=lambda _: [Intent("new", run=lambda: 1), *intents])
     assert len(shop.sent) == requests
 
@@ -71,7 +77,7 @@ def test_logged_success_of_an_intent_that_declares_nothing_is_uncertain(shop: Sh
     if backup_has != "nothing":
         recover(refuse if backup_has == "refusal" else mock.Mock(side_effect=TimeoutError))
     shop.lose(lambda: recover(shop.send))
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
 
     assert "(uncertain)" in str(recover(shop.send).stopped)
     assert (shop.sent, shop.doubt()) == (["mail"], ("result-lost", None))
@@ -82,7 +88,7 @@ def test_logged_success_of_an_intent_that_declares_nothing_is_uncertain(shop: Sh
 def test_logged_open_attempt_of_an_intent_that_declares_nothing_is_repeated(shop: Shop) -> None:
     intents = [Intent("k", run=mock.Mock(side_effect=[TimeoutError, "sent"]))]
     shop.lose(lambda: shop.j.recover(0, intents=lambda _: intents))
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     assert shop.j.recover(0, intents=lambda _: intents).ran == 1
 
 
@@ -92,7 +98,7 @@ def test_event_stops_if_a_step_gives_a_logged_effect_another_request(shop: Shop)
         return [Intent("pay", run=partial(shop.send, reference), request=reference, idempotent="forever")]
 
     shop.lose(lambda: shop.j.recover(intents=checkout))
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     assert "(conflict)" in str(shop.j.recover(intents=checkout).stopped)
     assert len(shop.sent) == 1
 
@@ -103,7 +109,9 @@ def test_found_result_of_an_old_event_is_accepted_only_without_logs(shop: Shop, 
     shop.lose(lambda: shop.j.effect("earlier", run=shop.send))
     shop.j.recover(intents=lambda _: intents)
     assert list(shop.j.effects()) == []
-    shop.j.confirm_restored(logs=shop.logs if has_logs else (), without_logs=not has_logs)
+    shop.j.admin.confirm_restored(
+        logs=shop.logs if has_logs else (), without_logs=not has_logs, actor="ann", reason="restored"
+    )
     shop.j.recover(intents=lambda _: intents)
     assert (shop.sent, [record.phase for record in shop.j.effects()]) == (["mail"], [phase])
 
@@ -114,7 +122,7 @@ def test_logged_intents_that_did_nothing_do_not_explain_a_found_result(shop: Sho
             shop.j.effect("refused", run=refuse)
 
     def check() -> None:
-        shop.j.confirm_restored(logs=shop.logs)
+        shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
         for key in ("refused", "new"):
             shop.j.effect(key, run=shop.send, reconcile=lambda: "earlier mail")
             assert shop.doubt(key) == ("found-after-restore", "earlier mail")
@@ -131,7 +139,7 @@ def test_logged_refusal_of_an_idempotent_intent_does_not_explain_a_found_result(
         shop.j.recover(0, intents=lambda _: [intent])
 
     shop.lose(lambda: call(refuse))
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     call(shop.send)
     assert shop.doubt() == ("found-after-restore", "earlier mail")
 
@@ -141,34 +149,34 @@ def test_window_can_end_and_be_reopened(shop: Shop) -> None:
         return shop.j.effect(uuid.uuid4().hex, run=shop.send, reconcile=lambda: "found") == Uncertain()
 
     shop.lose()
-    shop.j.confirm_restored(without_logs=True)
+    shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     assert shop.j.admin.status().look_up_until == to_datetime(shop.clock() + WEEK * 10**9)
     shop.clock.advance(WEEK - 1)
-    shop.j.confirm_restored(without_logs=True)
+    shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     assert looks_up()
     shop.clock.advance(1)
     assert not looks_up()
-    shop.j.confirm_restored(look_up_for=60)
+    shop.j.admin.confirm_restored(look_up_for=60, actor="ann", reason="restored")
     assert looks_up()
-    shop.j.confirm_restored(look_up_for=0)
+    shop.j.admin.confirm_restored(look_up_for=0, actor="ann", reason="restored")
     assert not looks_up()
 
 
 def test_failed_confirmation_confirms_nothing_and_can_be_repeated(shop: Shop, tmp_path: Path) -> None:
     shop.lose(lambda: [shop.j.effect(key, run=shop.send) for key in "abc"])
     with pytest.raises(TypeError, match="list of paths"):
-        shop.j.confirm_restored(logs="old.log")
+        shop.j.admin.confirm_restored(logs="old.log", actor="ann", reason="restored")
     with pytest.raises(ValueError, match="cannot read"):
-        shop.j.confirm_restored(logs=[*shop.logs, tmp_path / "missing.log"])
+        shop.j.admin.confirm_restored(logs=[*shop.logs, tmp_path / "missing.log"], actor="ann", reason="restored")
     with (
         mock.patch("journal._storage.PAGE_RECORDS", 2),
         mock.patch.object(logged_effects, "remember", partial(fail_in_last_batch, logged_effects.remember)),
         pytest.raises(RuntimeError),
     ):
-        shop.j.confirm_restored(logs=shop.logs)
+        shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     status = shop.j.admin.status()
     assert (status.restore_unconfirmed, status.lost_effects) == (True, 2)
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     assert not list(shop.j.store.verify())
     assert [shop.j.effect(key, run=shop.send) for key in "abc"] == [Uncertain()] * 3
 
@@ -193,7 +201,7 @@ def test_recover_makes_no_further_commit_or_lookup_after_the_window(shop: Shop) 
     with mock.patch.object(lost_attempts, "Read", side_effect=AssertionError("an original journal needs no read")):
         assert commits("before") == 11
     shop.lose()
-    shop.j.confirm_restored(without_logs=True)
+    shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     shop.clock.advance(WEEK)
     assert (commits("after"), lookup.call_count) == (11, 0)
 
@@ -222,7 +230,7 @@ def test_logged_effects_of_a_consumer_and_a_direct_call_are_not_repeated(shop: S
         shop.j.effect(("mail", "bob"), run=partial(shop.send, "bob"))
 
     shop.lose(work)
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     work()
     assert shop.sent == ["saved", "ann", "bob"]
     assert [record.reason for record in shop.j.effects()] == ["result-lost"] * 3
@@ -231,7 +239,7 @@ def test_logged_effects_of_a_consumer_and_a_direct_call_are_not_repeated(shop: S
 def test_async_journal_confirms_with_logs(shop: Shop) -> None:
     async def confirm() -> None:
         async with journal.open_async(shop.location, clock=shop.clock) as j:
-            await j.confirm_restored(logs=shop.logs)
+            await j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
 
     shop.lose(lambda: shop.j.effect("k", run=shop.send))
     shop.close()
@@ -245,7 +253,7 @@ def attempt(shop: Shop, run: Callable[[], object], *, window: int) -> None:
 
 def test_new_attempt_does_not_restart_the_window_of_a_logged_effect(shop: Shop) -> None:
     shop.lose(lambda: attempt(shop, shop.send, window=90))
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     attempt(shop, lambda: 1 / 0, window=90)
     shop.clock.advance(60)
     attempt(shop, shop.send, window=90)
@@ -254,13 +262,13 @@ def test_new_attempt_does_not_restart_the_window_of_a_logged_effect(shop: Shop) 
 
 def test_logged_doubt_keeps_the_window_closed_at_the_next_restore(shop: Shop) -> None:
     shop.lose(lambda: attempt(shop, shop.send, window=30))
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     shop.logs[0].write_text("")
     shop.j.append("orders", Placed(), op_id="later")
     shop.back_up()
     attempt(shop, shop.send, window=30)
     shop.restore()
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     attempt(shop, shop.send, window=90)
     assert shop.doubt() == ("result-lost", None)
 
@@ -274,7 +282,7 @@ def test_repeated_decision_of_an_operator_does_not_repeat_a_logged_effect(shop: 
     with pytest.raises(journal.JournalError):
         shop.j.effect("k", run=lambda: 1 / 0)
     shop.lose(resend)
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     resend()
     assert (shop.sent, shop.doubt()) == (["mail"], ("result-lost", None))
     resend()
@@ -288,43 +296,43 @@ def test_logged_refusal_does_not_release_a_call_with_other_arguments(shop: Shop)
         return shop.j.recover(intents=lambda _: [Intent("k", run=provider, request=reference, idempotent="forever")])
 
     shop.lose(lambda: pay("first"))
-    shop.j.confirm_restored(without_logs=True)
+    shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     pay("second")
     shop.restore()
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     assert "(conflict)" in str(pay("first").stopped)
     assert provider.call_count == 2
 
 
 def test_later_refusal_does_not_erase_a_logged_success(shop: Shop) -> None:
     shop.lose(lambda: shop.j.effect("k", run=shop.send))
-    shop.j.confirm_restored(without_logs=True)
+    shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     with pytest.raises(journal.EffectFailedError):
         shop.j.effect("k", run=refuse)
     shop.restore()
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     shop.j.effect("k", run=shop.send)
     assert shop.doubt() == ("result-lost", None)
 
 
 def test_logs_that_are_added_later_report_a_repeat(shop: Shop) -> None:
     shop.lose(lambda: [shop.j.effect(key, run=shop.send) for key in "ab"])
-    shop.j.confirm_restored(without_logs=True)
+    shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     shop.j.effect("a", run=shop.send)
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     assert shop.logs[0].read_text().count("lost_effect_repeated") == 1
 
     admin = shop.j.admin
     assert admin.status().duplicates == 1
     assert admin.acknowledge("a", actor="ann", reason="apologized")
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     assert (admin.duplicates(), list(shop.j.store.verify())) == ([], [])
 
 
 @pytest.mark.parametrize("allowed_by", ["denial and resolve", "resolve", "clear"])
 def test_repeat_that_was_allowed_is_no_duplicate(shop: Shop, allowed_by: str) -> None:
     shop.lose(lambda: shop.j.effect("k", run=shop.send))
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     if allowed_by == "denial and resolve":
         shop.j.effect("k", run=shop.send, reconcile=refuse)
         deny(shop)
@@ -336,7 +344,7 @@ def test_repeat_that_was_allowed_is_no_duplicate(shop: Shop, allowed_by: str) ->
         clear(shop)
     shop.j.effect("k", run=shop.send)
 
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
 
     assert (shop.sent, shop.j.admin.duplicates()) == (["mail", "mail"], [])
     assert "lost_effect_repeated" not in shop.logs[0].read_text()
@@ -352,7 +360,7 @@ def test_lookup_is_repeated_if_the_idempotency_window_closes_meanwhile(
             refuse()
 
     shop.lose(lambda: attempt(shop, shop.send, window=90))
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     find = mock.Mock(side_effect=find_slowly)
     shop.j.recover(0, intents=lambda _: [Intent("k", run=shop.send, reconcile=find, idempotent=90)])
     assert (len(shop.sent), find.call_count, shop.doubt()) == (1, 2, (reason, None))
@@ -365,9 +373,9 @@ def test_doubt_before_the_logs_are_read_does_not_hide_a_logged_success(shop: Sho
 
     shop.j.effect("k", run=back_up_and_send)
     shop.restore()
-    shop.j.confirm_restored(without_logs=True)
+    shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     assert shop.j.effect("k", run=shop.send) == Uncertain()
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     deny(shop)
     shop.j.effect("k", run=shop.send)
     assert shop.sent == ["mail"]
@@ -383,7 +391,7 @@ def test_logged_refusal_does_not_restart_the_window_of_an_earlier_attempt(shop: 
         attempt(shop, provider, window=3600)
 
     shop.lose(try_twice)
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     try_twice()
     assert (provider.call_count, [record.phase for record in shop.j.effects()]) == (3, ["uncertain"])
 
@@ -392,16 +400,16 @@ def test_refused_repeat_of_a_logged_success_may_have_happened_without_a_window(s
     provider = mock.Mock(side_effect=["paid", NotPerformed("no")])
     intents = [Intent("k", run=provider, idempotent="forever")]
     shop.lose(lambda: shop.j.recover(0, intents=lambda _: intents))
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     shop.j.recover(0, intents=lambda _: intents)
-    detail = shop.j.admin.effect("k")
+    detail = shop.j.admin.describe_effect("k")
     assert detail is not None
     assert (provider.call_count, detail.may_have_happened) == (2, True)
 
 
 def test_effect_reads_the_restore_once(shop: Shop) -> None:
     shop.lose()
-    shop.j.confirm_restored(without_logs=True)
+    shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     with mock.patch.object(lost_attempts, "review", wraps=lost_attempts.review) as review:
         shop.j.effect("k", run=shop.send)
     assert (shop.sent, review.call_count) == (["mail"], 1)
@@ -412,13 +420,13 @@ def test_logged_decision_of_an_operator_overrules_a_logged_success(
     shop: Shop, decide: Callable[[Shop], None], is_row_saved: bool
 ) -> None:
     shop.lose(lambda: shop.j.effect("k", run=shop.send))
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     if is_row_saved:
         shop.back_up()
     shop.j.effect("k", run=shop.send)
     decide(shop)
     shop.restore()
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     shop.j.effect("k", run=shop.send, reconcile=lambda: "earlier mail")
     assert shop.doubt() == ("found-after-restore", "earlier mail")
 
@@ -433,7 +441,7 @@ def test_repeated_clearing_does_not_repeat_a_logged_effect(shop: Shop, clears_fi
     shop.lose(resend)
     if clears_first:
         clear(shop)
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     resend()
     assert (shop.sent, shop.doubt()) == (["mail"], ("result-lost", None))
 
@@ -444,13 +452,13 @@ def test_logs_that_are_added_after_a_refused_attempt_prevent_a_repeat(shop: Shop
         shop.j.recover(0, intents=lambda _: [Intent("k", run=run, **options)])
 
     shop.lose(lambda: call(shop.send))
-    shop.j.confirm_restored(without_logs=True)
+    shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     call(refuse)
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     call(shop.send)
     assert (shop.sent, shop.doubt()) == (["mail"], ("result-lost", None))
     deny(shop)
     call(refuse)
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     call(shop.send)
     assert shop.sent == ["mail", "mail"]

@@ -53,7 +53,7 @@ def test_saga_does_not_ship_an_order_that_was_refunded_after_the_backup(shop: Sh
     shop.lose(lambda: work_for_days(shop, ship))
 
     assert awaits_confirmation(work(shop, ship))
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
 
     assert (work(shop, ship).stopped, carrier.count, shop.sent) == (None, 2, ["refund"])
 
@@ -68,7 +68,7 @@ def test_event_uses_no_attempt_and_no_lookup_while_it_waits(shop: Shop, idempote
     assert awaits_confirmation(work_for_days(shop, mail))
     assert (send.count, find.count) == (1, 0)
 
-    shop.j.confirm_restored(without_logs=True)
+    shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     work(shop, mail)
     assert shop.j.result("mail") == "sent"
 
@@ -88,7 +88,7 @@ def test_compensation_waits_for_the_confirmation(shop: Shop) -> None:
     work_for_days(shop, charge)
     assert release.count == 1
 
-    shop.j.confirm_restored(without_logs=True)
+    shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     assert (work(shop, charge).stopped, release.count) == (None, 2)
 
 
@@ -105,7 +105,7 @@ def test_direct_call_accepts_no_found_result_before_the_confirmation(shop: Shop,
         shop.j.effect("mail", run=send, reconcile=find)
     assert (raised.value.reason, find.count, shop.j.head()) == ("restored", 0, head)
 
-    shop.j.confirm_restored(without_logs=True)
+    shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     outcome = shop.j.effect("mail", run=send, reconcile=find)
     assert outcome == (journal.Accepted("found", "reconcile") if is_in_backup else journal.Uncertain())
 
@@ -120,7 +120,7 @@ def test_resend_that_an_operator_has_requested_waits_for_the_confirmation(shop: 
     assert awaits_confirmation(work_for_days(shop, mail))
     assert (send.count, shop.j.admin.status().cursors[0].is_stuck) == (1, False)
 
-    shop.j.confirm_restored(without_logs=True)
+    shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     work(shop, mail)
     assert (send.count, shop.j.admin.status().needs_operator) == (2, False)
 
@@ -138,7 +138,7 @@ def test_running_consumer_keeps_a_resend_until_the_confirmation(shop: Shop, conc
 
     with shop.j.consumer("orders", intents=lambda _: [mail], stream="order-7", concurrency=concurrency, retry=retry):
         wait_until(lambda: "reason='restored'" in shop.logs[0].read_text())
-        shop.j.confirm_restored(without_logs=True)
+        shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
         wait_until(lambda: [(each.parked, each.reason) for each in admin.status().cursors] == [((), None)])
 
     assert send.count == 2
@@ -171,7 +171,7 @@ def test_consumer_uses_no_attempts_while_it_waits(shop: Shop) -> None:
     wait_until(lambda: len(failed_rounds()) > 3)
     assert (send.count, find.count) == (0, 0)
 
-    j.confirm_restored(without_logs=True)
+    j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     wait_until(lambda: send.count == 2)
     shop.close()
     consumer.result()

@@ -73,7 +73,7 @@ def test_lost_payment_can_be_repeated_before_the_restore_is_confirmed(service: S
 
     assert service.j.admin.fire_timers() == 0
     service.j.execute(pay, "order-1", key="3")
-    service.j.confirm_restored(without_logs=True, trust_lookups=True)
+    service.j.admin.confirm_restored(without_logs=True, trust_lookups=True, actor="ann", reason="restored")
     with pytest.raises(Refused):
         service.j.execute(pay, "order-2", key="4")
     assert events(service.j) == ["placed", "placed", "paid", "expired"]
@@ -88,7 +88,7 @@ def test_renewal_is_charged_once_if_a_lost_command_had_set_it_again(service: Ser
     service.recover()
 
     service.restore()
-    service.j.confirm_restored(without_logs=True, trust_lookups=True)
+    service.j.admin.confirm_restored(without_logs=True, trust_lookups=True, actor="ann", reason="restored")
     service.recover()
     assert len(events(service.j)) == len(service.charges) == 1
 
@@ -102,7 +102,7 @@ def test_lost_tick_does_not_run_again_at_a_new_time_of_day(service: Service, clo
 
     service.restore()
     service.j.cron("reports", "report", "30 4 * * *", "UTC", name="nightly")
-    service.j.confirm_restored(without_logs=True, trust_lookups=True)
+    service.j.admin.confirm_restored(without_logs=True, trust_lookups=True, actor="ann", reason="restored")
     clock.advance(3 * HOUR)
     service.recover()
     assert len(events(service.j)) == len(service.charges) == 1
@@ -208,7 +208,7 @@ def test_lost_ticks_do_not_run_again_under_a_new_expression(
     if is_repeated:
         for op_id in lost:
             assert service.j.admin.fire_timer("reports", op_id, **BY_ANN)
-    service.j.confirm_restored(without_logs=True, trust_lookups=True)
+    service.j.admin.confirm_restored(without_logs=True, trust_lookups=True, actor="ann", reason="restored")
     service.recover()
     assert service.charges == lost
 
@@ -224,6 +224,6 @@ def test_repeating_lost_skips_spares_the_tick_that_became_due_since(service: Ser
     service.restore()
     for day in ("01", "03"):
         service.j.admin.cancel_timer("reports", f"sales#timer@2026-01-{day}", **BY_ANN)
-    service.j.confirm_restored(without_logs=True)
+    service.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     service.recover()
     assert service.charges == ["sales#timer@2026-01-04"]

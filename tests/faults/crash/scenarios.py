@@ -128,7 +128,7 @@ class RestoreBackup(msgspec.Struct, frozen=True):
 
 def confirm(workspace: Workspace, injector: CrashInjector) -> None:
     with workspace.open() as j, injector.armed():
-        j.confirm_restored(without_logs=True)
+        j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
 
 
 def confirm_without_crash(workspace: Workspace) -> None:
@@ -162,7 +162,9 @@ def resolve_open(workspace: Workspace, injector: CrashInjector) -> None:
         if record and record.phase == "intent":
             with injector.armed():
                 outcome = Accepted("found by hand")
-                j.resolve(record.key, outcome, expected_position=record.position, reason="confirmed by support")
+                j.admin.resolve(
+                    record.key, outcome, expected_position=record.position, actor="ann", reason="confirmed by support"
+                )
                 workspace.acknowledge("event", key_text(record.key), ["accepted", "resolve"])
 
 
@@ -172,7 +174,9 @@ def resolve_uncertain(workspace: Workspace, injector: CrashInjector) -> None:
         if record and record.phase == "uncertain":
             with injector.armed():
                 absent = NotPerformed("the provider has no record")
-                j.resolve(record.key, absent, expected_position=record.position, reason="confirmed by support")
+                j.admin.resolve(
+                    record.key, absent, expected_position=record.position, actor="ann", reason="confirmed by support"
+                )
                 workspace.acknowledge("event", key_text(record.key), ["failed", "resolve"])
 
 

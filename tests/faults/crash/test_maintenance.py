@@ -56,7 +56,13 @@ def prepare(processes: Processes, workspace: Workspace) -> None:
 
 def settle_one(workspace: Workspace) -> None:
     with workspace.open() as j:
-        j.resolve(key := first_key(j), journal.Accepted("found"), expected_position=position_of(j, key), reason="seen")
+        j.admin.resolve(
+            key := first_key(j),
+            journal.Accepted("found"),
+            expected_position=position_of(j, key),
+            actor="ann",
+            reason="seen",
+        )
         j.clear_effect(key, reason="run it again")
 
 
@@ -168,7 +174,7 @@ def confirm_and_settle(workspace: Workspace, path: str) -> tuple[int, str | None
     service = Service(workspace, check_intent=False)
     with journal.open(path, events=Delivery, grace=0) as j:
         assert j.recover(intents=service.intents, on_uncertain="continue") == 0  # No found result is accepted yet.
-        j.confirm_restored(without_logs=True)
+        j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
         settled = j.recover(intents=service.intents, on_uncertain="continue")
         return int(settled), settled.stopped.reason if settled.stopped else None
 

@@ -34,7 +34,9 @@ def append(j: Journal, name: str) -> Any:
 
 
 def resolve(j: Journal, name: str) -> None:
-    j.resolve(name, Accepted(1, "resolve"), expected_position=j.store.history(name)[-1].position, reason="test")
+    j.admin.resolve(
+        name, Accepted(1, "resolve"), expected_position=j.store.history(name)[-1].position, actor="ann", reason="test"
+    )
 
 
 def conflict(j: Journal, name: str) -> int:

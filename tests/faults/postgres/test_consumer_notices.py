@@ -140,7 +140,7 @@ def test_notices_resume_after_a_failover_that_loses_an_announced_event(
 
         fail_over()
         wait_until(shop.web.admin.restored, is_expensive=True)
-        shop.web.confirm_restored(without_logs=True)
+        shop.web.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
 
         shop.order_until_listening(proxy.url)
         shop.order_without_idle_polls()

@@ -22,6 +22,7 @@ from journal._format.records import OperationRecord, PrunedRecord, StepRecord
 from journal._runtime.locations import migrate, move
 from journal._storage import IDENTITIES, Pending, Write, digest, identity_key
 from tests.support.cli import fill, run
+from tests.support.cursors import saved_cursors
 from tests.support.postgres import connect, sql
 
 pytestmark = pytest.mark.postgres
@@ -61,7 +62,7 @@ def contents(location: str | Path) -> list[Any]:
             j.journal_id,
             list(j.store.log()),
             list(j.effects()),
-            j.cursors(),
+            saved_cursors(j),
             j.load("orders"),
             j.admin.outbox(),
             j.admin.restored(),

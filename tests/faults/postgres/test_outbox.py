@@ -109,7 +109,7 @@ def test_compact_and_save_cursor_cannot_both_succeed(
         monkeypatch.setattr(client, "execute", overtaken)
         with pytest.raises((journal.errors.InvalidCompactionError, journal.errors.CompactedCursorError)):
             calls.pop(loser)(slow)
-        assert (fast.store.floor("s"), len(fast.cursors())) == ((0, 1) if loser == "compact" else (1, 0))
+        assert (fast.store.floor("s"), len(fast.admin.consumers())) == ((0, 1) if loser == "compact" else (1, 0))
 
 
 CONSUMER = """

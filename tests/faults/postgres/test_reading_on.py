@@ -123,7 +123,7 @@ def test_outcome_that_a_failover_has_lost_is_recorded_again_before_its_stream_co
         payments.release("bob/charge")
         wait_until(lambda: "bob/charge" in accepted(j))
         fail_over()
-        j.confirm_restored(without_logs=True, trust_lookups=True)
+        j.admin.confirm_restored(without_logs=True, trust_lookups=True, actor="ann", reason="restored")
         last = append(j, "bob/refund")
         wait_until(lambda: halted.is_set() or found_the_charge)
         payments.release("ann/charge")
@@ -149,7 +149,9 @@ def test_waiting_event_that_a_failover_has_lost_does_not_start(
         payments.start(j, "bob/charge")
         assert "ann/lost" in payments.read
         fail_over()
-        j.confirm_restored(without_logs=True, trust_lookups=True)  # From now on, the restore holds no effect.
+        j.admin.confirm_restored(
+            without_logs=True, trust_lookups=True, actor="ann", reason="restored"
+        )  # From now on, the restore holds no effect.
         last = append(j, "bob/charge", "ann/refund")  # Only Bob repeats his lost request.
         payments.release("ann/charge")
         wait_until(lambda: "ann/charge" in accepted(j))
@@ -200,7 +202,7 @@ def test_retry_finds_an_orphan_whose_outcome_a_failover_has_lost(
             admin.retry_consumer(NAME, position=bob, **signed)
             wait_until(lambda: len(parked()) == 1)
             fail_over()
-            j.confirm_restored(without_logs=True, trust_lookups=True)
+            j.admin.confirm_restored(without_logs=True, trust_lookups=True, actor="ann", reason="restored")
             admin.retry_consumer(NAME, position=ann, **signed)
             wait_until(lambda: admin.status().cursors[0].waiting or ("retry", "old key") not in parked())
 

@@ -75,7 +75,7 @@ def test_failover_that_loses_commits_repeats_no_renewal_or_compensation(
         club.enrol(j)
         club.clock.advance(PERIOD)
         assert j.admin.fire_timers() == 0
-        j.confirm_restored(logs=[log])
+        j.admin.confirm_restored(logs=[log], actor="ann", reason="restored")
         assert j.admin.fire_timers() == 0
         (status,) = run_json("status", url)
         for loss in status["lost"]:

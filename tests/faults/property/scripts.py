@@ -51,7 +51,7 @@ def resolve_in_thread(j: Journal, key: Key, outcome: Script) -> None:
     def resolve() -> None:
         record = j.get_effect(key)
         assert record is not None
-        j.resolve(key, outcome_of(outcome), expected_position=record.position, reason="operator")
+        j.admin.resolve(key, outcome_of(outcome), expected_position=record.position, actor="ann", reason="operator")
 
     thread = threading.Thread(target=contextvars.Context().run, args=(resolve,))
     thread.start()

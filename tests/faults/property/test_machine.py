@@ -481,10 +481,12 @@ class JournalMachine(RuleBasedStateMachine):
         key = known[number % len(known)]
         record = self.j.get_effect(key)
         assert record is not None
+        if (record.phase, record.via, outcome[0]) == ("accepted", "resolve", "accepted"):
+            return  # The model doesn't know which results an operator may correct.
         self.compare(
             lambda: self.model.resolve(key, outcome, is_current=not stale),
-            lambda: self.j.resolve(
-                key, outcome_of(outcome), expected_position=record.position + stale, reason="operator"
+            lambda: self.j.admin.resolve(
+                key, outcome_of(outcome), expected_position=record.position + stale, actor="ann", reason="operator"
             ),
         )
 

@@ -150,7 +150,7 @@ def call_of(j: Journal, name: str, arguments: list[Any]) -> Callable[[], Any]:
 
 def resolve(j: Journal, key: Any, outcome: Any) -> None:
     record = j.get_effect(key)
-    j.resolve(key, outcome, expected_position=record.position if record else 1, reason="seen")
+    j.admin.resolve(key, outcome, expected_position=record.position if record else 1, actor="ann", reason="seen")
 
 
 def outcome_of(call: Callable[[], Any]) -> Any:

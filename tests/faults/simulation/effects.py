@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from functools import partial
 from operator import attrgetter, methodcaller
 from typing import Any, Final
 
@@ -137,7 +138,11 @@ class EffectSimulation(Simulation):
         if self.awaits_confirmation():
             for provider in providers:
                 provider.allowed += not provider.lookup  # Without logs, only a lookup finds a lost attempt.
-            self.finish("confirm", methodcaller("confirm_restored", without_logs=True, look_up_for=0))
+            self.finish(
+                "confirm",
+                lambda j: j.admin.confirm_restored(without_logs=True, look_up_for=0, actor="ann", reason="restored"),
+                is_sync=True,
+            )
 
         stops = set()
         while (first := self.finish("recover", (recovery := Recovery(self)).run)).stopped:
@@ -147,8 +152,8 @@ class EffectSimulation(Simulation):
                 stops.add((key, error.retry_at))
                 self.clock_offset += provider.grace
             elif reason == "proof-rejected" and not provider.lookup:
-                decision = {"expected_position": self.audit.position(key), "reason": "checked"}
-                self.finish("resolve", methodcaller("resolve", key, Accepted(provider.proof), **decision))
+                resolve = partial(_accept, key, provider.proof, self.audit.position(key))
+                self.finish("resolve", resolve, is_sync=True)
             else:
                 raise ViolationError(f"recovery stopped without a fault: {first.stopped}")
         self.check(first == (operations[-1].position if operations else 0), "recovery ended early", first)
@@ -224,3 +229,7 @@ class Recovery:
         self._sim.may_raise()
         self._answers[intent.key] = self._sim.random.choice(choices)
         return self._answers[intent.key]
+
+
+def _accept(key: Any, proof: object, position: int, j: Any) -> None:
+    j.admin.resolve(key, Accepted(proof), expected_position=position, actor="ann", reason="checked")

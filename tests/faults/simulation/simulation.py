@@ -16,7 +16,7 @@ import journal
 from journal._backends.gaps import decide_gap
 from journal._backends.memory import MemoryStore
 from journal._effects.ledger import record_of
-from journal._format.records import RestoredRow, StoredEffectEvent
+from journal._format.records import ACCEPTED, RestoredRow, StoredEffectEvent
 from journal._storage import RESTORED_KEY, Pending, Receipt, Row, Write, encode, read_restored
 from tests.faults.simulation.audit import Audit
 from tests.faults.simulation.processes import Call, Process, current_call, simulated_runtime
@@ -294,16 +294,22 @@ class Simulation(Scheduler, abc.ABC):
         )
 
         def check(_: None) -> None:
-            reason = repr(current_call.get())
+            reason = f"{current_call.get()!r} (by ann)"
             decided = [row.record.previous for row in self.audit.events[key] if row.record.reason == reason]
             self.check(decided == [seen], "decision applied to another event", key, seen)
 
-        if seen:
+        # An operator may replace an earlier result, but the checks of the simulation take each result for final.
+        has_result = bool(seen) and self.audit.events[key][-1].record.phase is ACCEPTED
+        is_correction = has_result and isinstance(outcome, journal.Accepted)
+        if seen and not is_correction:
             self.start(
                 "resolve",
-                lambda j: j.resolve(key, outcome, expected_position=seen, reason=repr(current_call.get())),
+                lambda j: j.admin.resolve(
+                    key, outcome, expected_position=seen, actor="ann", reason=repr(current_call.get())
+                ),
                 check,
                 (journal.errors.EffectConflictError, journal.errors.EffectInFlightError),
+                is_sync=True,
             )
 
     def restore(self) -> None:
@@ -331,4 +337,7 @@ class Simulation(Scheduler, abc.ABC):
         if self.awaits_confirmation():
             for provider in set(self.providers.values()):
                 provider.allowed += 1
-            self.start("confirm", lambda j: j.confirm_restored(without_logs=True, look_up_for=0))
+            self.start(
+                "confirm",
+                lambda j: j.admin.confirm_restored(without_logs=True, look_up_for=0, actor="ann", reason="restored"),
+            )

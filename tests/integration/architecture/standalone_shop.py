@@ -43,7 +43,7 @@ def restore() -> None:
     """Restore the backup, which lacks the second charge. The log keeps that from running again."""
     journal.restore("backup", "restored.journal")
     with journal.open("restored.journal") as j:
-        j.confirm_restored(logs=["shop.log"], pass_logged=True)
+        j.admin.confirm_restored(logs=["shop.log"], pass_logged=True, actor="ann", reason="restored")
         j.append("order-3", 500, op_id="3")
         j.recover("payments", intents=payments)
     assert charged == ["order-1", "order-2", "order-3"]

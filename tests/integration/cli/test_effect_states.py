@@ -46,7 +46,7 @@ def lose_charge(shop: Shop, response: object, lookup: Stub | None = None) -> Non
     shop.back_up()
     charge(shop, response)
     shop.restore()
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     shop.clock.advance(60)
     charge(shop, "again", lookup=lookup)
 

@@ -409,7 +409,7 @@ def test_lost_event_of_an_execute_comes_back_without_being_resubmitted(service: 
     shop.j.execute(close, "order-1", key="close-1")
     shop.restore()
 
-    shop.j.confirm_restored(logs=shop.logs)
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     assert "stock" in service.status(status=1)
 
     service.recover()

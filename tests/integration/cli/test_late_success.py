@@ -20,7 +20,7 @@ def test_late_success_is_reported_until_the_printed_command_records_it(new_journ
     def charge_slowly() -> dict[str, str]:
         clock.advance(600)
         for outcome in (journal.Uncertain(), journal.NotPerformed("no trace")):
-            j.resolve("charge", outcome, expected_position=j.head(), reason="it hangs")
+            j.admin.resolve("charge", outcome, expected_position=j.head(), actor="ann", reason="it hangs")
         return receipt
 
     with journal.open(location, clock=clock, run_timeout=600) as j:

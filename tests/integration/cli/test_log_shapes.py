@@ -205,7 +205,7 @@ def test_bound_fields_affect_neither_the_audit_nor_a_restore(tmp_path: Path, sha
     result = run("audit", "logs", tmp_path / "journal", log, "--complete")
     assert result.exit_code == 0, result.output
     with journal.open(tmp_path / "backup", grace=0) as j:
-        j.confirm_restored(logs=[log])
+        j.admin.confirm_restored(logs=[log], actor="ann", reason="restored")
         j.effect("receipt", run=lambda: sent.append("receipt"))
     assert sent == ["receipt"]
 
@@ -227,7 +227,7 @@ def test_compressed_log_of_each_transport_protects_an_effect(tmp_path: Path, sha
     for log in kept_logs(tmp_path, lose_mail(tmp_path, shape)):
         log.write_bytes(gzip.compress(log.read_bytes()))
         with journal.open(shutil.copytree(tmp_path / "backup", f"{log}.journal"), grace=0) as j:
-            j.confirm_restored(logs=[log])
+            j.admin.confirm_restored(logs=[log], actor="ann", reason="restored")
             assert isinstance(j.effect(KEY, run=lambda: "sent again"), journal.Uncertain)
 
 
@@ -255,7 +255,7 @@ def test_key_with_control_characters_survives_each_format(tmp_path: Path, shape:
     assert_intact(tmp_path, lines)
     for log in kept_logs(tmp_path, lines):
         with journal.open(shutil.copytree(tmp_path / "backup", f"{log}.journal"), grace=0) as j:
-            j.confirm_restored(logs=[log])
+            j.admin.confirm_restored(logs=[log], actor="ann", reason="restored")
             for key in CONTROL_KEYS:
                 assert isinstance(j.effect(key, run=lambda: "sent again"), journal.Uncertain)
 
@@ -287,5 +287,5 @@ def test_export_that_changes_keys_or_joins_lines_confirms_nothing(tmp_path: Path
         for text, message in exports.items():
             (tmp_path / "export").write_bytes(text.encode())
             with pytest.raises(ValueError, match=message):
-                j.confirm_restored(logs=[tmp_path / "export"])
+                j.admin.confirm_restored(logs=[tmp_path / "export"], actor="ann", reason="restored")
         assert j.admin.status().restore_unconfirmed

@@ -107,10 +107,10 @@ def test_late_success_is_reported_until_the_printed_command_acknowledges_it(agen
     restored = tmp_path / "restored"
     journal.restore(tmp_path / "backup", restored)
     with journal.open(restored, grace=0) as agency.j:
-        agency.j.confirm_restored(without_logs=True)
+        agency.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
         agency.decline()
         agency.recover()
-        agency.j.confirm_restored(logs=[tmp_path / "old.log"])
+        agency.j.admin.confirm_restored(logs=[tmp_path / "old.log"], actor="ann", reason="restored")
         pages = [page(agency, "/"), page(agency, "/effect", key=CHARGE)]
 
     status = run("status", restored)

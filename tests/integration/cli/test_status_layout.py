@@ -86,7 +86,7 @@ def test_printed_commands_resolve_a_resend_whose_attempt_was_lost(tmp_path: Path
         shop.j.recover("mail", intents=intents)
         deny(shop)
         shop.lose(lambda: shop.j.recover("mail", intents=intents))
-        shop.j.confirm_restored(logs=shop.logs)
+        shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
         shop.j.recover("mail", intents=intents)
         assert shop.doubt() == ("attempt-lost", None)
         output = status_on_a_terminal(shop.j)

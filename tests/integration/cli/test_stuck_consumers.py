@@ -152,7 +152,7 @@ def test_abandoned_cursor_is_previewed_and_deleted(receipts: Receipts, terminal:
 
     terminal.status(receipts, 0)
     with journal.open(receipts.location) as j:
-        assert not j.cursors()
+        assert not j.admin.consumers()
         assert recorded(j) == {}
 
 
@@ -231,7 +231,7 @@ def test_effect_that_may_have_happened_is_parked_with_force(
         j.append("orders", "gone", op_id="order")
         retry = journal.Retry(stuck_after=1, initial=600, maximum=600)
         pool.submit(j.consume, "mail", intents=intents, start="beginning", retry=retry)
-        wait_until(lambda: j.cursors() and status_of(j).is_stuck)
+        wait_until(lambda: j.admin.consumers() and status_of(j).is_stuck)
         if reason == "uncertain":
             j.admin.retry_consumer("mail", actor="ann", reason="try again")
         wait_until_stuck(j, reason)
@@ -276,7 +276,7 @@ def test_consumer_is_shown_as_resolved_once_its_rejected_result_is_replaced(tmp_
         fee = journal.Intent("fee", run=object, idempotent=False)
         retry = journal.Retry(initial=3_600, maximum=3_600)
         consumer = BackgroundCall(lambda: j.consume("fees", intents=lambda _: [fee], start="beginning", retry=retry))
-        wait_until(j.cursors)
+        wait_until(j.admin.consumers)
         wait_until_stuck(j, "proof-rejected")
     consumer.result()
 

@@ -84,7 +84,7 @@ def proofs_and_keys(j: Journal) -> RoundTrip:
         leave_open(j, resolved)
         (record,) = j.effects(prefix=("operator", name))
         assert record.key == resolved
-        j.resolve(record.key, Accepted(value), expected_position=record.position, reason="checked")
+        j.admin.resolve(record.key, Accepted(value), expected_position=record.position, actor="ann", reason="checked")
         return [j.result(found), j.result(resolved)]
 
     return round_trip

@@ -73,7 +73,7 @@ def checkout(j: Journal, charge: Charge, lookup: Callable[[], object] | None = N
 
 def resolve(j: Journal, outcome: Accepted[str] | NotPerformed | Uncertain) -> None:
     (record,) = j.effects()
-    j.resolve(record.key, outcome, expected_position=record.position, reason="checked")
+    j.admin.resolve(record.key, outcome, expected_position=record.position, actor="ann", reason="checked")
 
 
 def charge_and_ship(charge: Charge, _: object) -> list[Intent]:
@@ -252,7 +252,7 @@ def test_refusal_after_a_lost_attempt_is_retried(
     with ExitStack() as stack:
         shop = Shop(tmp_path, stack, [new_journal_location()])
         shop.lose(recover_twice)
-        shop.j.confirm_restored(logs=shop.logs)
+        shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
         recover_twice()
         assert shop.j.result("charge") == "paid"
     assert server.script == []
@@ -274,7 +274,9 @@ def test_recover_stays_at_a_refused_effect_until_it_is_resolved(
     with pytest.raises(journal.EffectUnresolvedError) as raised:
         j.run_effect("charge", charge)
     assert j.get_effect("ship") is None
-    j.resolve("charge", Uncertain(), expected_position=raised.value.record.position, reason="checked")
+    j.admin.resolve(
+        "charge", Uncertain(), expected_position=raised.value.record.position, actor="ann", reason="checked"
+    )
     assert recover().ran == 1
 
 
@@ -298,7 +300,7 @@ def test_consumer_stays_at_a_refused_effect_until_it_is_resolved(
             passes.get(timeout=30)
         (record,) = j.effects()
         assert (record.key, record.phase, record.reason) == ("charge", "uncertain", "refused")
-        j.resolve("charge", Accepted("paid"), expected_position=record.position, reason="checked")
+        j.admin.resolve("charge", Accepted("paid"), expected_position=record.position, actor="ann", reason="checked")
         j.wait_for_cursor("orders", event.position, timeout=30)
         assert j.get_effect("ship") is not None
 
@@ -309,7 +311,7 @@ def test_new_work_in_a_restored_journal_can_fail_permanently_after_a_refusal(
     with ExitStack() as stack:
         shop = Shop(tmp_path, stack, [tmp_path / "restored"])
         shop.lose(lambda: shop.j.effect("mail", run=shop.send))
-        shop.j.confirm_restored(logs=shop.logs)
+        shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
         shop.j.append("new", Placed(), op_id="1")
         server.script = [502, 404, 402]
         intent = Intent("charge", charge, idempotent="forever", permanent=http.Rejected)

@@ -244,7 +244,7 @@ def restored_path(path: Path, tmp_path: Path) -> Path:
         j.store.backup(tmp_path / "backup")
     journal.restore(tmp_path / "backup", tmp_path / "restored")
     with journal.open(tmp_path / "restored") as j:
-        j.confirm_restored(without_logs=True)
+        j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
     return tmp_path / "restored"
 
 

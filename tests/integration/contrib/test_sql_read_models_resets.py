@@ -138,7 +138,7 @@ def test_reset_that_would_cascade_to_another_table_keeps_all_rows(shop: Shop, en
     with refused():
         shop.reset(entry)
 
-    assert (shop.counts(), shop.j.cursors()) == ((2, 1), [])
+    assert (shop.counts(), shop.j.admin.consumers()) == ((2, 1), [])
 
 
 @pytest.mark.parametrize(

@@ -156,7 +156,7 @@ def test_restored_backup_cannot_reveal_a_shredded_subject(service: Service, tmp_
     journal.restore(tmp_path / "backup", tmp_path / "restored")
 
     with journal.open(tmp_path / "restored", events=Registered) as j:
-        j.confirm_restored(without_logs=True)
+        j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
         assert j.recover(intents=service.invitations).failed_permanently == 1
         assert [record.key for record in j.effects(phase="accepted")] == [("invite", "bob")]
         [event] = j.read("user-ann")

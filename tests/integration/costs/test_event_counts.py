@@ -335,7 +335,7 @@ def test_request_reads_no_more_after_a_long_history(postgres_url: str, counts: C
             j.append("account", 1, op_id=str(cursor))
             j.save_cursor("receipts", j.recover(cursor, intents=receipt))
             received.append(counts["received_bytes"])
-            j.delete_cursor("receipts")
+            j.admin.move_cursor("receipts", None, actor="ann", reason="retired")
 
     assert received[1] <= 1.4 * received[0]
 

@@ -57,7 +57,7 @@ def test_only_a_restored_journal_reads_the_rows_of_restores(
 
     with journal.open(tmp_path / ("copy" if is_restored else "original"), events=Placed, clock=clock) as j:
         if is_restored:
-            j.confirm_restored(without_logs=True)
+            j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
         j.recover("orders", intents=intents)
         clock.advance(3_600)
         read_keys.clear()  # Opening a journal finds out whether it was restored.

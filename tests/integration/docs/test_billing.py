@@ -359,7 +359,7 @@ def test_restore_never_refunds_a_payment_that_preceded_a_cancellation(
         shop.restore()
         billing.journal = server.api.state.journal = shop.j
 
-        shop.j.confirm_restored(logs=shop.logs)
+        shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
         shop.j.admin.fire_timer(due.stream, due.op_id, actor="operator", reason="restore")
         if not is_set_aside:
             cancel().raise_for_status()

@@ -165,7 +165,7 @@ class Incident(Invoices):
         self.values |= {"path": self.new_location(), "--consumer": "collect"}
         journal.restore("backup", self.values["path"])
         with journal.open(self.values["path"]) as restored:
-            restored.confirm_restored(logs=["shop.log"])
+            restored.admin.confirm_restored(logs=["shop.log"], actor="ann", reason="restored")
 
     def _prepare_effect(self, wanted: set[str]) -> None:
         self.recover()

@@ -71,7 +71,7 @@ def test_server_ends_with_its_consumer() -> None:
 
     with journal.open("shop.journal") as j, serve("web:api") as (server, client):
         assert client.get("/docs").is_success
-        j.delete_cursor("payments")
+        j.admin.move_cursor("payments", None, actor="ann", reason="retired")
 
         assert server.wait(WAIT_SECONDS) == -signal.SIGTERM
 

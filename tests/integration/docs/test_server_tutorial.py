@@ -171,7 +171,7 @@ def test_server_ends_if_its_consumer_raises() -> None:
 
     with journal.open("disk1/shop.journal") as j, serve("server:api") as (server, client):
         client.put("/orders/5/items/1?cents=500")
-        j.delete_cursor("payments")
+        j.admin.move_cursor("payments", None, actor="ann", reason="retired")
         assert server.wait(WAIT_SECONDS) == -signal.SIGTERM
 
     assert "consumer_ended" in read("shop.log")

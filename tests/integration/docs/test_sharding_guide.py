@@ -138,7 +138,7 @@ def test_workers_and_read_models_each_handle_their_own_shards(servers: tuple[Clu
 
         with python("worker.py", "0", "2") as even, python("worker.py", "1", "3") as odd:
             for j in shards.journals.values():
-                wait_until(j.cursors, is_expensive=True)
+                wait_until(j.admin.consumers, is_expensive=True)
                 j.wait_for_cursor("payments", j.head())
             assert connections(second) <= 2 * 4 + 2 * 5
             even.terminate()

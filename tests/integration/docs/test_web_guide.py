@@ -117,7 +117,7 @@ def test_worker_whose_consumer_has_ended_is_replaced() -> None:
 
     with journal.open(JOURNAL) as j, gunicorn() as client:
         only_worker = client.get("/pid").text
-        j.delete_cursor("payments")
+        j.admin.move_cursor("payments", None, actor="ann", reason="retired")
         wait_until(lambda: client.get("/pid").text != only_worker, is_expensive=True)
         client.put("/orders/7")
 

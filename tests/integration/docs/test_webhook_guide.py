@@ -177,7 +177,7 @@ def test_endless_answer_is_retried_and_does_not_hold_up_the_shutdown(endpoints: 
 def test_sender_exits_if_a_consumer_ends(endpoints: Endpoints) -> None:
     with python("sender.py") as sender, journal.open(JOURNAL) as j:
         wait_until(lambda: endpoints.accepted)
-        j.delete_cursor("deliver")
+        j.admin.move_cursor("deliver", None, actor="ann", reason="retired")
 
         assert sender.wait(WAIT_SECONDS) == 1
     assert "consumer_ended" in read_log()

@@ -147,7 +147,9 @@ def test_uncertain_refund_blocks_the_conversation_until_it_is_resolved(j: journa
         with pytest.raises(STOPPED):
             chat(message_id, "Refund order 7.")
     [refund] = j.effects(phase="uncertain")
-    j.resolve(refund.key, journal.Accepted("re_1"), expected_position=refund.position, reason="the bank has it")
+    j.admin.resolve(
+        refund.key, journal.Accepted("re_1"), expected_position=refund.position, actor="ann", reason="the bank has it"
+    )
 
     assert chat("message-1", "Refund order 7.") == "500 cents refunded."
     assert count_refunds() == 1

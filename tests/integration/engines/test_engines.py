@@ -169,7 +169,9 @@ def test_uncertain_charge_is_retried_and_ships_only_once_resolved(j: journal.Jou
         assert deliveries("courier") == {}
 
         [charge] = j.effects()
-        j.resolve(CHARGE, journal.Accepted("ch_1"), expected_position=charge.position, reason="the bank has it")
+        j.admin.resolve(
+            CHARGE, journal.Accepted("ch_1"), expected_position=charge.position, actor="ann", reason="the bank has it"
+        )
         run_until(worker, lambda: deliveries("courier"))
 
     assert deliveries("bank") == {}

@@ -181,7 +181,7 @@ def test_moving_or_deleting_the_cursor_of_a_consumer_is_logged(j: Journal, log: 
 
     j.save_cursor("own", position)
     j.save_cursor("moved", position)
-    j.delete_cursor("deleted")
+    j.admin.move_cursor("deleted", None, actor="ann", reason="retired")
 
     moves = [(line.values["consumer"], line.values.get("cursor")) for line in log.named("consumer_moved")]
     assert moves == [("moved", position), ("deleted", None)]

@@ -153,7 +153,7 @@ def test_killed_consumer_lags_once_its_own_stream_has_an_event(j: Journal, locat
     code = "import journal, sys; journal.open(sys.argv[1]).consume('receipts', intents=lambda _: [], stream='orders')"
     with subprocess.Popen([sys.executable, "-c", code, location]) as process:
         try:
-            wait_until(lambda: j.cursors() and only_cursor(j).is_running)
+            wait_until(lambda: j.admin.consumers() and only_cursor(j).is_running)
         finally:
             process.kill()
     wait_until(lambda: not only_cursor(j).is_running)

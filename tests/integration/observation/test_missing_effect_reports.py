@@ -38,7 +38,7 @@ def test_nothing_gives_the_all_clear_until_a_missing_effect_is_acknowledged(tmp_
         j.run_effect("charge", lambda: "paid")
 
     with journal.open(copy) as j:
-        j.confirm_restored(logs=[log])
+        j.admin.confirm_restored(logs=[log], actor="ann", reason="restored")
     check_reports(copy, notice="unfinished restore", gauges={"missing_effects", "held_streams", "needs_operator"})
     assert "still holds a stream" in run(*acknowledge).stderr
 

@@ -86,7 +86,7 @@ def test_manual_resolution_is_counted_without_a_span(tmp_path: Path, telemetry: 
     with journal.open(tmp_path / "journal", logger=telemetry.logger()) as j:
         with pytest.raises(EffectUnresolvedError):
             j.effect("mail-7", run=time_out, reconcile=lambda: None)
-        j.resolve("mail-7", Accepted("msg-7"), expected_position=2, reason="seen in the outbox")
+        j.admin.resolve("mail-7", Accepted("msg-7"), expected_position=2, actor="ann", reason="seen in the outbox")
 
     assert len(telemetry.spans) == 1
     assert telemetry.counts("journal.effect.outcomes") == {"unresolved": 1, "accepted": 1}

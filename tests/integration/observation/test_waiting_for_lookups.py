@@ -56,7 +56,7 @@ def listed(j: Journal) -> list[Any]:
     registry.register(JournalCollector(j))
     assert admin.status().uncertain == len(keys)
     assert registry.get_sample_value("journal_effects_to_check", {"path": j.path}) == len(keys)
-    effect = admin.effect("charge")
+    effect = admin.describe_effect("charge")
     assert effect is not None
     assert effect.is_waiting == (not keys)
     return keys
@@ -105,7 +105,7 @@ def test_effect_is_listed_at_once_if_its_consumer_will_not_look_it_up(j: Journal
     if ending == "parked":
         j.admin.park_event("shop", stopped.position, force=True, **BY)
     elif ending == "deleted":
-        j.delete_cursor("shop")
+        j.admin.move_cursor("shop", None, actor="ann", reason="retired")
     else:
         j.recover("shop", intents=lambda _: [])
 

@@ -237,7 +237,7 @@ def test_calls_read_few_rows_after_pg_restore(cluster: Cluster, meter: Meter) ->
         j = meter.open()
     with j:
         assert j.admin.restored() is not None
-        j.confirm_restored(without_logs=True)
+        j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
         measure_reads(j, meter)
         measure_writes(j, meter)
 

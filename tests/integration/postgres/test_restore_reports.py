@@ -112,7 +112,7 @@ def test_enqueued_event_that_waits_for_a_release_is_not_reported_as_refused(post
         j.append("ann", 1, op_id="lost")
     journal.restore(tmp_path / "backup", postgres_url)
     with journal.open(postgres_url) as j:
-        j.confirm_restored(logs=[log])
+        j.admin.confirm_restored(logs=[log], actor="ann", reason="restored")
         with postgres.connect(postgres_url) as connection:
             j.enqueue(connection, "ann", 2, op_id="new")
         assert j.drain() == 0

@@ -370,7 +370,7 @@ def test_unchecked_effect_is_left_out_of_a_resolution(page: Page, tmp_path: Path
     with journal.open(tmp_path / "live") as j:
         j.store.backup(tmp_path / "copy")
     with journal.open(tmp_path / "copy", grace=0) as j, mounted(j, allow_writes=True) as client:
-        j.confirm_restored(without_logs=True)
+        j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
         for invoice in range(24):
             j.effect(("mail", invoice), run=lambda: "sent again", reconcile=lambda: "found")
 

@@ -22,7 +22,7 @@ def restored(tmp_path: Path) -> Iterator[Journal]:
         j.append(HOSTILE, 1, op_id=HOSTILE)
         j.admin.pause("mails", actor="ana", reason="outage")
     with journal.open(tmp_path / "copy") as j:
-        j.confirm_restored(logs=[log])
+        j.admin.confirm_restored(logs=[log], actor="ann", reason="restored")
         j.append("ann", 1, op_id="1")
         yield j
 

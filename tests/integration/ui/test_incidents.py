@@ -149,7 +149,7 @@ def test_restore_is_reviewed_and_confirmed(invoices: Invoices, tmp_path: Path) -
 def test_logged_successes_are_passed_with_a_form(tmp_path: Path) -> None:
     payouts = RestoredPayouts(tmp_path, tmp_path / "copy")
     with journal.open(tmp_path / "copy") as j, mounted(j, allow_writes=True) as client:
-        j.confirm_restored(logs=[payouts.log])
+        j.admin.confirm_restored(logs=[payouts.log], actor="ann", reason="restored")
         assert payouts.recover(j).stopped
         for path in ("", "consumer?name=payouts"):
             assert "Pass the logged successes" in client.get(path).text
@@ -165,7 +165,7 @@ def test_window_is_shown_and_found_results_are_accepted(tmp_path: Path) -> None:
     with journal.open(tmp_path / "live") as j:
         j.store.backup(tmp_path / "copy")
     with journal.open(tmp_path / "copy", grace=0) as j, mounted(j, allow_writes=True) as client:
-        j.confirm_restored(without_logs=True)
+        j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
         for to in ("ann", "ben", "cat"):
             j.effect(("mail", to), run=lambda: "sent again", reconcile=partial(str, f"<b>{to}"))
         assert "looked up before it runs" in client.get("").text

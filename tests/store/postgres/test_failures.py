@@ -62,7 +62,9 @@ def test_withdrawal_is_recorded_late_if_another_host_has_settled_the_intent(post
     def give_up() -> None:
         sql(postgres_url, "UPDATE header SET silent_after = '0'")
         intent = other.store.history("b")[-1]
-        other.resolve("b", Uncertain(), expected_position=intent.position, reason="its host is silent")
+        other.admin.resolve(
+            "b", Uncertain(), expected_position=intent.position, actor="ann", reason="its host is silent"
+        )
 
     async def main() -> None:
         async def run() -> None:

@@ -160,7 +160,7 @@ def test_server_without_fsync_is_rejected_unless_that_is_unchecked(
     restored = f"{url}?schema=restored&fsync=unchecked"
     journal.restore(tmp_path / "backup", restored)
     with journal.open(restored) as j:
-        j.confirm_restored(without_logs=True)
+        j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
         assert [record.key for record in j.effects()] == ["k"]
 
 

@@ -356,7 +356,7 @@ def test_unknown_owner_is_silent_until_it_is_retired(open_journal: Open) -> None
 def assert_held_until_confirmed(j: Journal) -> None:
     with pytest.raises(EffectUnresolvedError, match="a restore may have lost"):
         j.effect("k", run=unused())
-    j.confirm_restored(without_logs=True, look_up_for=0)
+    j.admin.confirm_restored(without_logs=True, look_up_for=0, actor="ann", reason="restored")
     assert accept(j, "k") == Accepted("proof", "run")
 
 

@@ -88,7 +88,7 @@ class History:
                 self.take(action)
         self.take(self.mark_restored)
         self.take(self.j.head)
-        self.take(partial(self.j.confirm_restored, without_logs=True))
+        self.take(partial(self.j.admin.confirm_restored, actor="ann", reason="restored", without_logs=True))
         self.take(self.append)
 
     def take(self, action: Callable[[], object]) -> None:
@@ -183,7 +183,7 @@ class History:
     def delete_cursor(self) -> None:
         name = self.random.choice(NAMES)
         self.j.save_cursor(name, self.j.head())
-        self.take(partial(self.j.delete_cursor, name))
+        self.take(partial(self.j.admin.move_cursor, name, None, actor="ann", reason="retired"))
 
     def reset(self) -> None:
         self.take(partial(self.j.append, "ann", "paid", op_id=self.new_id()))

@@ -421,7 +421,15 @@ class Client:
                 patiently(expectation.send)
 
     def confirm_restore(self) -> None:
-        patiently(partial(self.journal.confirm_restored, without_logs=True, trust_lookups=True))
+        patiently(
+            partial(
+                self.journal.admin.confirm_restored,
+                actor="ann",
+                reason="restored",
+                without_logs=True,
+                trust_lookups=True,
+            )
+        )
         assert (restored := patiently(self.journal.admin.restored))
         assert restored.confirmed_at
         self._rebuild()  # The read models may have events that were lost.

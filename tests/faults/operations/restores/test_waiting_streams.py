@@ -32,7 +32,7 @@ def test_restored_consumer_reads_only_the_waiting_events_and_repeats_none(
     journal.restore(tmp_path / "backup", location := new_journal_location())
     payments.read.clear()
     with open_with("sync", location) as j, payments.consumer(j, concurrency=concurrency):
-        j.confirm_restored(without_logs=True, trust_lookups=True)
+        j.admin.confirm_restored(without_logs=True, trust_lookups=True, actor="ann", reason="restored")
         wait_for_cursor(j, append(j, "bob/refund"))
         assert list(j.store.verify()) == []
 

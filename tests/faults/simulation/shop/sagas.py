@@ -254,7 +254,12 @@ class Sagas:
             provider.cancel_requests()
             provider.is_resent = True
             outcome = Accepted(provider.proof) if provider.deliveries else NotPerformed("checked")
-            sim.start("resolve", self._resolution(key, outcome), errors=(EffectConflictError, EffectInFlightError))
+            sim.start(
+                "resolve",
+                self._resolution(key, outcome),
+                errors=(EffectConflictError, EffectInFlightError),
+                is_sync=True,
+            )
 
     def overrule(self) -> None:
         """Try to allow another attempt of a charge that was compensated."""
@@ -269,10 +274,11 @@ class Sagas:
         def fail(_: object) -> None:
             sim.check(False, "handled failure was overruled", key)
 
-        sim.start("overrule", action, fail, (EffectConflictError, EffectInFlightError))
+        sim.start("overrule", action, fail, (EffectConflictError, EffectInFlightError), is_sync=action is not clear)
 
-    def _resolution(self, key: Key, outcome: object) -> methodcaller:
-        return methodcaller("resolve", key, outcome, expected_position=self._sim.audit.position(key), reason="checked")
+    def _resolution(self, key: Key, outcome: object) -> Callable[[Any], None]:
+        position = self._sim.audit.position(key)
+        return lambda j: j.admin.resolve(key, outcome, expected_position=position, actor="ann", reason="checked")
 
     # The outcome
 

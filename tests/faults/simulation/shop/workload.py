@@ -355,7 +355,7 @@ class ShopSimulation(Simulation):
             with tempfile.TemporaryDirectory() as directory:
                 path = Path(directory, "old.log")
                 path.write_text(self._old_lines)
-                j.confirm_restored(logs=[path], look_up_for=0)
+                j.admin.confirm_restored(logs=[path], look_up_for=0, actor="ann", reason="restored")
 
         if self.awaits_confirmation() and not self._is_running("confirm"):
             self.start("confirm", confirm_with_logs, is_sync=True)

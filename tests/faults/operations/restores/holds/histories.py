@@ -68,7 +68,7 @@ def _lose_and_restore(service: Service, history: History) -> str:
     service.restore()
     if history.orders_again:
         service.request("order", CUSTOMER)
-    service.j.confirm_restored(logs=service.logs)
+    service.j.admin.confirm_restored(logs=service.logs, actor="ann", reason="restored")
     if service.charges(CUSTOMER) != saved_charges:
         _require(service.admin.status().needs_operator, "green although a charge is missing")
 

@@ -80,7 +80,7 @@ def run(url: str, second_url: str, directory: Path, *, count: int, seed: int) ->
     # A local copy of the waiting entries must come to the same decisions.
     journal.restore(directory / "waiting", directory / "restored")
     with contextlib.closing(Service(str(directory / "restored"))) as service:
-        service.journal.confirm_restored(without_logs=True, look_up_for=0)
+        service.journal.admin.confirm_restored(without_logs=True, look_up_for=0, actor="ann", reason="restored")
         service.recover()
         assert _refusals(service.journal).keys() == refused.keys()
         _check_admitted(service)
