@@ -240,7 +240,7 @@ class StoreAdmin(BlockingApi):
         """
         return self._read(log_reading.epoch, stream)
 
-    def prune_effects(self, *, settled_before: int, keep: Callable[[values.EffectRecord], Any] | None = None) -> int:
+    def prune_effects(self, *, older_than: timedelta, keep: Callable[[values.EffectRecord], Any] | None = None) -> int:
         """Delete the records of old successful effects and steps to save space, and return how many were deleted.
 
         They cannot run again, because their keys are remembered: a later call with such a key raises
@@ -253,10 +253,15 @@ class StoreAdmin(BlockingApi):
         use that cursor, delete it.
 
         Args:
-            settled_before: Delete only those that finished before this time, in nanoseconds since the Unix epoch.
+            older_than: Delete only those that finished at least this long ago, as a `timedelta`. Plain numbers aren't
+                accepted.
             keep: A function that receives each `EffectRecord` that would be deleted, and returns true to keep it.
+
+        Raises:
+            TypeError: `older_than` is not a `timedelta`.
+            ValueError: `older_than` is negative.
         """
-        return self._run(pruning.prune_effects(self._handle.ctx, settled_before, keep))
+        return self._run(pruning.prune_effects(self._handle.ctx, older_than, keep))
 
     def vacuum(self) -> int:
         """Shrink the journal's data file after records were deleted, and return the number of bytes freed.

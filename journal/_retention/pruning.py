@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import timedelta
 from functools import partial
 from typing import Any, Final
 
@@ -10,13 +11,14 @@ from journal import _storage
 from journal._consumers.progress import lag
 from journal._consumers.repairs import cursor_actions
 from journal._core import requests
-from journal._core.validation import check_function, check_time
+from journal._core.validation import check_function, nanoseconds
 from journal._effects import reading as effect_reading
 from journal._format.records import ACCEPTED, CLEARED, PrunedRecord, StepRecord, StoredEffectEvent
 from journal._log.cursors import SavedCursor, read_cursors
 from journal._retention import dependents
 from journal._retention.history import read_versions
 from journal.errors import JournalFullError
+from recovery.retry import to_seconds
 
 _Prunable = _storage.Row[StoredEffectEvent] | _storage.Row[StepRecord]
 
@@ -24,11 +26,14 @@ PRUNE_KEYS_MAX: Final = 128
 PRUNE_EVENTS_MAX: Final = 1_024
 
 
-def prune_effects(ctx: requests.Context, settled_before: Any, keep: Any) -> requests.Steps[int]:
+def prune_effects(ctx: requests.Context, older_than: Any, keep: Any) -> requests.Steps[int]:
     """Prune old accepted effects and steps, and return their number. Also remove the history of old cleared keys."""
-    check_time(settled_before, "settled_before")
+    if not isinstance(older_than, timedelta):  # A number that was meant as days would delete nearly everything.
+        raise TypeError(f"older_than must be a timedelta, such as timedelta(days=30), not {older_than!r}")
+    period_ns = nanoseconds(to_seconds(older_than, "older_than"))
+    settled_before = ctx.now() - period_ns + 1  # This includes a record whose age is exactly `older_than`.
     if keep is not None:
-        check_function(keep, "keep", ("record",), ctx.is_async)
+        check_function(keep, "keep", ("record",))
     yield _storage.Write(space_class=_storage.SpaceClass.CLEANUP)  # a read-only handle raises before `keep` is called
     handled, slowest = yield from requests.Read(slowest_cursor, is_long=True)
     count = held = 0

@@ -6,8 +6,8 @@ import gzip
 import json
 import logging
 import os
-import time
 from collections.abc import Callable
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -54,7 +54,7 @@ def test_log_of_pruned_effects_matches_and_the_journal_exports(tmp_path: Path) -
         j.step("quote", lambda: 1)
         j.effect("mail", run=lambda: "sent", request="bob")
         j.store.compact("orders", 1)
-        assert j.store.prune_effects(settled_before=time.time_ns() + 10**9)
+        assert j.store.prune_effects(older_than=timedelta(0))
 
     assert run("audit", "logs", path, log).exit_code == 0
     assert "pruned" in {line.get("kind") for line in run_json("log", path)}

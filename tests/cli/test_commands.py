@@ -8,6 +8,7 @@ import re
 import shlex
 from collections.abc import Callable
 from dataclasses import dataclass
+from datetime import timedelta
 from pathlib import Path
 
 import lmdb
@@ -135,7 +136,7 @@ def test_show_exits_with_1_for_an_unknown_key(path: Path) -> None:
 
 def test_show_exits_with_1_for_a_pruned_key(path: Path) -> None:
     with journal.open(path) as j:
-        j.store.prune_effects(settled_before=2**62)
+        j.store.prune_effects(older_than=timedelta(0))
 
     result = run("show", path, '["mail",1]', "--json")
 

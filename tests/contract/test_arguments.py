@@ -40,7 +40,6 @@ VALID_ARGUMENTS: dict[str, Any] = {
     "outcome": Uncertain(),
     "expected_position": 1,
     "reason": "r",
-    "settled_before": 1,
     "intents": unused(),
     "apply": unused(),
     "checkpoint": unused(),

@@ -4,6 +4,7 @@ import pickle
 import shutil
 import zlib
 from collections.abc import Callable, Iterator
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -436,7 +437,7 @@ def test_prune_raises_and_keeps_corrupt_effects(open_journal: Open, path: Path) 
     j = open_journal()
 
     with pytest.raises(CorruptRecordError):
-        j.store.prune_effects(settled_before=2**63 - 1)
+        j.store.prune_effects(older_than=timedelta(0))
 
     for key in ("k-123", "first"):
         with pytest.raises(CorruptRecordError):

@@ -3,6 +3,7 @@
 import contextlib
 import threading
 from collections.abc import Callable
+from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -215,7 +216,7 @@ def test_freed_space_is_usable_immediately(open_journal: Callable[..., Journal],
     if method == "compact":
         j.store.compact("filler", j.head())
     else:
-        assert j.store.prune_effects(settled_before=2**62) == effects
+        assert j.store.prune_effects(older_than=timedelta(0)) == effects
 
     assert j.append("s", "tiny", op_id="1").sequence == 1
     assert accept(j, "k") == Accepted("proof", "run")
@@ -236,5 +237,5 @@ def test_compact_and_prune_work_after_outcomes_exhaust_reserve(open_journal: Cal
         assert caught.value.reason == "outcome-unrecorded"
 
     assert j.store.compact("s", 400) == 400
-    assert j.store.prune_effects(settled_before=2**62) > 0
+    assert j.store.prune_effects(older_than=timedelta(0)) > 0
     assert list(j.store.verify()) == []

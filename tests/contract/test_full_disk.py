@@ -4,6 +4,7 @@ import sys
 import threading
 import uuid
 from collections.abc import Callable, Iterator
+from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -248,7 +249,7 @@ def test_freed_pages_are_reused_on_full_disk(j: Journal, disk: Disk, method: str
     if method == "compact":
         j.store.compact("filler", j.head())
     else:
-        assert j.store.prune_effects(settled_before=2**62) == 21
+        assert j.store.prune_effects(older_than=timedelta(0)) == 21
 
     for number in range(20):
         j.append("s", "tiny", op_id=str(number))

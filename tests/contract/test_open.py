@@ -9,6 +9,7 @@ import os
 import pickle
 import stat
 from collections.abc import Callable
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -166,7 +167,7 @@ METHODS: dict[str, Callable[[Journal], Any]] = {
     "history": lambda j: j.store.history("k"),
     "resolve": lambda j: j.admin.resolve("k", journal.Uncertain(), expected_position=1, actor="ann", reason="r"),
     "clear_effect": lambda j: j.clear_effect("k", reason="r"),
-    "prune_effects": lambda j: j.store.prune_effects(settled_before=1, keep=unused()),
+    "prune_effects": lambda j: j.store.prune_effects(older_than=timedelta(days=1), keep=unused()),
     "recover": lambda j: j.recover(0, intents=unused()),
     "save_cursor": lambda j: j.save_cursor("c", 0),
     "cursor": lambda j: j.cursor("c"),

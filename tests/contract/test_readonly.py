@@ -1,6 +1,7 @@
 """Read-only handles."""
 
 from collections.abc import Callable
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -51,7 +52,7 @@ WRITES: dict[str, Callable[[Journal, Any], Any]] = {
         "open", Uncertain(), expected_position=_position(j, "open"), actor="ann", reason="r"
     ),
     "clear_effect": lambda j, called: j.clear_effect("accepted", reason="r"),
-    "prune_effects": lambda j, called: j.store.prune_effects(settled_before=2**63 - 1, keep=called),
+    "prune_effects": lambda j, called: j.store.prune_effects(older_than=timedelta(0), keep=called),
     "save_cursor": lambda j, called: j.save_cursor("c", 2),
 }
 

@@ -2,6 +2,7 @@
 
 import json
 import tempfile
+from datetime import timedelta
 from pathlib import Path
 from unittest.mock import patch
 
@@ -36,7 +37,7 @@ def build(directory: Path) -> None:
         j.store.compact("compacted", 1)
         accept(j, "pruned")
         j.append("orders", {"order": 7}, op_id="order-7", actor="ann")
-        j.store.prune_effects(settled_before=START + 1)
+        j.store.prune_effects(older_than=timedelta(0))
         accept(j, TUPLE_KEY, {"id": "m-1"}, request=REQUEST)
         leave_open(j, "open")
         leave_uncertain(j, "uncertain")

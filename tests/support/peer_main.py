@@ -10,6 +10,7 @@ import time
 import traceback
 import warnings
 from collections.abc import Callable
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -251,7 +252,7 @@ def fork_use(path: str, *, provider: str) -> None:
         "effects": lambda: list(j.effects()),
         "history": lambda: j.store.history("k"),
         "clear_effect": lambda: j.clear_effect("k", reason="r"),
-        "prune_effects": lambda: j.store.prune_effects(settled_before=1),
+        "prune_effects": lambda: j.store.prune_effects(older_than=timedelta(days=1)),
         "recover": lambda: j.recover(0, intents=lambda _: []),
         "save_cursor": lambda: j.save_cursor("c", 1),
         "cursor": lambda: j.cursor("c"),
@@ -442,7 +443,7 @@ def prune(path: str, *, provider: str, name: str, count: int) -> None:
             else:
                 skipped += len(ran) == before
             if number % 10 == 0:
-                pruned += j.store.prune_effects(settled_before=2**63 - 1)
+                pruned += j.store.prune_effects(older_than=timedelta(0))
         report("ended", ran=len(ran), skipped=skipped, pruned=pruned)
         read_command()
 

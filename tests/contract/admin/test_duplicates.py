@@ -1,6 +1,7 @@
 """An effect that has happened twice stays listed until an operator acknowledges it."""
 
 import contextlib
+from datetime import timedelta
 
 import pytest
 from msgspec.structs import replace
@@ -45,11 +46,11 @@ def test_known_duplicate_needs_an_operator_until_it_is_acknowledged(j: Journal, 
 
 
 def test_duplicate_is_pruned_only_after_it_is_acknowledged(j: Journal, admin: Admin, key: Key, clock: Clock) -> None:
-    assert j.store.prune_effects(settled_before=clock.now + 1) == 0
+    assert j.store.prune_effects(older_than=timedelta(0)) == 0
     assert admin.status().needs_operator
 
     admin.acknowledge(key, **BY)
-    assert j.store.prune_effects(settled_before=clock.now + 1) == 1
+    assert j.store.prune_effects(older_than=timedelta(0)) == 1
 
 
 def test_duplicate_is_cleared_only_after_it_is_acknowledged(j: Journal, admin: Admin, key: Key) -> None:
@@ -79,7 +80,7 @@ def test_duplicate_and_uncertain_effect_stay_listed_after_erasure_and_reset(
 
     admin.erase_stream("orders", **BY)
     j.store.reset("orders")
-    j.store.prune_effects(settled_before=clock.now + 1)
+    j.store.prune_effects(older_than=timedelta(0))
 
     assert [duplicate.effect.record.key for duplicate in admin.duplicates()] == [key]
     assert [effect.record.key for effect in admin.attention()] == [uncertain]
@@ -106,12 +107,12 @@ def test_success_that_arrives_after_pruning_is_a_duplicate_if_the_effect_ran_aga
             j.effect("charge", run=refuse)
     j.effect("charge", run=lambda: "ch-2")
     intent = next(row.record for row in j._store.read_log(0, 9) if isinstance(row.record, StoredEffectEvent))
-    assert j.store.prune_effects(settled_before=clock.now + 1) == 1
+    assert j.store.prune_effects(older_than=timedelta(0)) == 1
 
     late_records.postpone(j._handle.ctx, intent, replace(intent, phase=ACCEPTED, via=VIA_RUN, proof=b'"ch-1"'))
     j._run(late_records.commit_unsent(j._handle.ctx, intent.key))
 
     assert [duplicate.result for duplicate in admin.duplicates()] == ["ch-1"][: attempts - 1]
-    assert j.store.prune_effects(settled_before=clock.now + 1) == 0
+    assert j.store.prune_effects(older_than=timedelta(0)) == 0
     with pytest.raises(EffectPrunedError):
         j.effect("charge", run=refuse)

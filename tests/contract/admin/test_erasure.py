@@ -1,6 +1,7 @@
 """Erasure removes content from the store, and lets nothing run again."""
 
 from collections.abc import Callable
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -68,7 +69,7 @@ def test_erased_content_leaves_the_store_and_nothing_runs_again(
     with pytest.raises(EffectPrunedError):
         j.step(event.effect_key("quote"), send)
     assert send.count == 3
-    assert j.store.prune_effects(settled_before=clock.now + 1) == 2
+    assert j.store.prune_effects(older_than=timedelta(0)) == 2
 
 
 def test_uncertain_effect_stays_uncertain_after_erasure(j: Journal, admin: Admin) -> None:

@@ -147,7 +147,7 @@ def test_forgotten_effect_is_unresolved(j: Journal, clock: Clock) -> None:
 
 def test_pruned_result_raises_pruned_error(j: Journal) -> None:
     succeed(j)
-    j.store.prune_effects(settled_before=2**62)
+    j.store.prune_effects(older_than=timedelta(0))
 
     with pytest.raises(EffectPrunedError):
         j.result("k")

@@ -7,6 +7,7 @@ import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import Context
+from datetime import timedelta
 from functools import partial, wraps
 from pathlib import Path
 from typing import Any
@@ -241,7 +242,7 @@ def test_retry_after_maintenance_returns_a_result_for_each_event(path: Any, acti
 
 def test_retry_after_pruning_raises(bank: Journal) -> None:
     bank.execute(transfer, "ann", "bob", 5, key="r1")
-    assert bank.store.prune_effects(settled_before=2**62) == 1
+    assert bank.store.prune_effects(older_than=timedelta(0)) == 1
 
     with pytest.raises(EffectPrunedError, match="command with the key 'r1' has already happened"):
         bank.execute(transfer, "ann", "bob", 5, key="r1")

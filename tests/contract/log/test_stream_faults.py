@@ -1,6 +1,7 @@
 """Reads, snapshots and retention with corrupt rows, concurrent calls and a full journal."""
 
 from collections.abc import Callable, Iterator
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -28,7 +29,6 @@ from tests.support.journals import accept, data_file, leave_failed, leave_open
 from tests.support.rows import before_call, commit
 from tests.support.stubs import Stub
 
-FUTURE = 2**62
 Corrupt = Callable[..., Journal]
 
 
@@ -155,7 +155,7 @@ def test_corrupt_effects_are_not_pruned(j: Journal, corrupt: Corrupt) -> None:
     j = corrupt(log_key(4))
 
     with pytest.raises(CorruptRecordError):
-        j.store.prune_effects(settled_before=FUTURE)
+        j.store.prune_effects(older_than=timedelta(0))
     with pytest.raises(CorruptRecordError) as caught:
         j.store.history("bad intent")
     assert (caught.value.key, caught.value.position) == ("bad intent", 4)
@@ -228,7 +228,7 @@ def test_load_restarts_if_operations_are_dropped_concurrently(
 
 def test_history_of_concurrently_pruned_effect_is_not_corrupt(j: Journal) -> None:
     accept(j, "k")
-    before_call(j, "read_log", lambda: j.store.prune_effects(settled_before=FUTURE))
+    before_call(j, "read_log", lambda: j.store.prune_effects(older_than=timedelta(0)))
 
     with pytest.raises(EffectPrunedError):
         j.store.history("k")
@@ -237,7 +237,7 @@ def test_history_of_concurrently_pruned_effect_is_not_corrupt(j: Journal) -> Non
 def test_history_of_concurrently_pruned_cleared_key_is_empty(j: Journal) -> None:
     accept(j, "k")
     j.clear_effect("k", reason="send again")
-    before_call(j, "read_log", lambda: j.store.prune_effects(settled_before=FUTURE))
+    before_call(j, "read_log", lambda: j.store.prune_effects(older_than=timedelta(0)))
 
     assert j.store.history("k") == []
 
@@ -258,7 +258,7 @@ def test_effect_that_changes_during_pruning_is_kept(j: Journal) -> None:
 
     accept(j, "k")
 
-    assert j.store.prune_effects(settled_before=FUTURE, keep=keep) == 0
+    assert j.store.prune_effects(older_than=timedelta(0), keep=keep) == 0
     assert [record.proof for record in j.effects()] == ["second"]
 
 
@@ -274,7 +274,7 @@ def test_unfinished_lists_effect_that_is_retried_concurrently(j: Journal) -> Non
 
 @pytest.mark.parametrize(
     "call",
-    [lambda j: j.store.compact("s", 3), lambda j: j.store.prune_effects(settled_before=FUTURE)],
+    [lambda j: j.store.compact("s", 3), lambda j: j.store.prune_effects(older_than=timedelta(0))],
     ids=["compact", "prune"],
 )
 def test_cleanup_raises_if_smallest_transaction_does_not_fit(j: Journal, call: Any) -> None:
@@ -296,7 +296,7 @@ def test_pruning_splits_transactions_by_number_of_events(j: Journal, monkeypatch
         accept(j, key)
     before = j.store.stats().commits
 
-    assert j.store.prune_effects(settled_before=FUTURE) == 3
+    assert j.store.prune_effects(older_than=timedelta(0)) == 3
     assert j.store.stats().commits >= before + 3
 
 

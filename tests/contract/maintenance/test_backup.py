@@ -3,6 +3,7 @@
 import shutil
 import threading
 from collections.abc import Callable
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -300,7 +301,7 @@ def test_run_effect_is_rejected_until_the_copy_is_confirmed(
 
 def test_pruned_effect_stays_pruned_in_copy(j: Journal, open_journal: Open, destination: Path, copy: Copier) -> None:
     j.run_effect("k", lambda: 1)
-    j.store.prune_effects(settled_before=2**62)
+    j.store.prune_effects(older_than=timedelta(0))
     copy(j, destination)
     restored_journal = open_journal(destination)
 

@@ -376,7 +376,8 @@ def test_prune_effects_logs_the_cursor_that_holds_it_back(open_journal: Open, cl
     add(j)
     send(j)
 
-    assert j.store.prune_effects(settled_before=clock.advance()) == 0
+    clock.advance()
+    assert j.store.prune_effects(older_than=timedelta(0)) == 0
 
     (line,) = [line for line in logger.lines if line.event == "effects_pruned"]
     assert (line.level, line.values["held"], line.values["consumer"]) == ("warning", 1, "reader")

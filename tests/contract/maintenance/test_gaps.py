@@ -3,6 +3,7 @@
 import itertools
 import time
 from collections.abc import Callable
+from datetime import timedelta
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -93,7 +94,7 @@ def test_gap_survives_pruning_reindexing_and_another_restore(restore: Open, tmp_
     second = restore(backup="later")
     second.step("after the gap", lambda: 1)
     append(second, "new")
-    second.store.prune_effects(settled_before=2**62)
+    second.store.prune_effects(older_than=timedelta(0))
     second.store.vacuum()
 
     check_lost(second, 2, backup_head=1, unread=["new"])

@@ -2,6 +2,7 @@
 
 import threading
 from collections.abc import Callable, Iterator
+from datetime import timedelta
 from functools import partial
 from typing import Any
 
@@ -42,7 +43,7 @@ def test_old_effects_are_pruned_and_cannot_run_again(j: Journal, clock: Clock) -
     clock.advance(DAY)
     accept(j, "young")
 
-    assert j.store.prune_effects(settled_before=clock.now) == len(KEYS)
+    assert j.store.prune_effects(older_than=timedelta(0)) == len(KEYS)
 
     assert [record.key for record in j.effects()] == ["young"]
     for key in KEYS:
@@ -60,17 +61,19 @@ def test_unaccepted_effects_are_not_pruned(j: Journal, clock: Clock, leave: Call
     leave(j, "k")
     before = state_of(j)
 
-    assert j.store.prune_effects(settled_before=clock.now + DAY) == 0
+    assert j.store.prune_effects(older_than=timedelta(0)) == 0
     assert state_of(j) == before
 
 
-def test_cutoff_is_exclusive_and_uses_last_event(j: Journal, clock: Clock) -> None:
+def test_age_counts_from_the_last_record(j: Journal, clock: Clock) -> None:
     leave_open(j, "k")
-    settled = clock.advance(DAY)
+    clock.advance(DAY)
     assert j.effect("k", run=unused(), reconcile=lambda: "found") == Accepted("found", "reconcile")
 
-    assert j.store.prune_effects(settled_before=settled) == 0
-    assert j.store.prune_effects(settled_before=settled + 1) == 1
+    clock.advance(DAY - 1)
+    assert j.store.prune_effects(older_than=timedelta(days=1)) == 0
+    clock.advance(1)
+    assert j.store.prune_effects(older_than=timedelta(days=1)) == 1
 
 
 @pytest.mark.slow
@@ -88,7 +91,7 @@ def test_prune_does_not_affect_other_records(j: Journal, clock: Clock) -> None:
     j.save_cursor("reader", j.head())
     before = state_of(j)
 
-    assert j.store.prune_effects(settled_before=clock.now + 1, keep=lambda record: record.key == "kept") == 5
+    assert j.store.prune_effects(older_than=timedelta(0), keep=lambda record: record.key == "kept") == 5
 
     records, *rest = before
     after_records, *after_rest = state_of(j)
@@ -109,7 +112,7 @@ def test_pruned_step_loses_its_result_and_never_runs_again(j: Journal, clock: Cl
     ]
     body = unused()
 
-    assert j.store.prune_effects(settled_before=clock.now + 1) == 1
+    assert j.store.prune_effects(older_than=timedelta(0)) == 1
 
     with pytest.raises(EffectPrunedError):
         j.step(key, body)
@@ -123,9 +126,9 @@ def test_prune_is_idempotent(j: Journal, clock: Clock) -> None:
     for key in KEYS:
         accept(j, key)
 
-    assert j.store.prune_effects(settled_before=clock.now + 1) == len(KEYS)
+    assert j.store.prune_effects(older_than=timedelta(0)) == len(KEYS)
     head, stats = j.head(), j.store.stats().pruned
-    assert j.store.prune_effects(settled_before=clock.now + 1) == 0
+    assert j.store.prune_effects(older_than=timedelta(0)) == 0
     assert (j.head(), j.store.stats().pruned) == (head, stats)
 
 
@@ -133,7 +136,7 @@ def test_cleared_key_is_pruned_without_tombstone(j: Journal, clock: Clock) -> No
     accept(j, "k")
     j.clear_effect("k", reason="r")
 
-    assert j.store.prune_effects(settled_before=clock.now + 1, keep=unused()) == 0
+    assert j.store.prune_effects(older_than=timedelta(0), keep=unused()) == 0
 
     assert (j.store.history("k"), j.get_effect("k"), j.store.stats().pruned) == ([], None, 0)
     assert accept(j, "k", "again") == Accepted("again", "run")
@@ -144,7 +147,7 @@ def test_cleared_key_is_pruned_without_tombstone(j: Journal, clock: Clock) -> No
 def test_pruning_survives_reopening(open_journal: Callable[..., Journal], clock: Clock) -> None:
     j = open_journal()
     accept(j, "k")
-    j.store.prune_effects(settled_before=clock.now + 1)
+    j.store.prune_effects(older_than=timedelta(0))
     head = j.head()
     j.close()
     again = open_journal()
@@ -161,7 +164,7 @@ def test_prune_spans_multiple_transactions(j: Journal, clock: Clock) -> None:
     for number in range(300):
         accept(j, ("k", number))
 
-    assert j.store.prune_effects(settled_before=clock.now + 1, keep=lambda record: record.key[1] % 100 == 0) == 297
+    assert j.store.prune_effects(older_than=timedelta(0), keep=lambda record: record.key[1] % 100 == 0) == 297
     assert [record.key for record in j.effects()] == [("k", 0), ("k", 100), ("k", 200)]
     assert list(j.store.verify()) == []
 
@@ -179,7 +182,7 @@ def test_keep_predicate_retains_effects(j: Journal, clock: Clock) -> None:
         seen.append((record.key, record.proof, record.phase))
         return bool(record.proof["id"] == 2)
 
-    assert j.store.prune_effects(settled_before=clock.now + 1, keep=keep) == 1
+    assert j.store.prune_effects(older_than=timedelta(0), keep=keep) == 1
     assert seen == [("a", {"id": 1}, "accepted"), ("b", {"id": 2}, "accepted")]
     assert [record.key for record in j.effects(phase="accepted")] == ["b"]
 
@@ -193,7 +196,7 @@ def test_predicate_can_use_the_journal(j: Journal, clock: Clock) -> None:
             j.clear_effect("b", reason="r")
         return len(j.store.history(record.key)) > 2
 
-    assert j.store.prune_effects(settled_before=clock.now + 1, keep=keep) == 1
+    assert j.store.prune_effects(older_than=timedelta(0), keep=keep) == 1
     assert j.store.history("b")[-1].phase == "cleared"
 
 
@@ -203,11 +206,11 @@ def test_predicate_exception_aborts_prune(j: Journal, clock: Clock, error: Excep
     accept(j, "b")
 
     with pytest.raises(type(error)) as caught:
-        j.store.prune_effects(settled_before=clock.now + 1, keep=Stub(False, error))
+        j.store.prune_effects(older_than=timedelta(0), keep=Stub(False, error))
 
     assert caught.value is error
     assert [phases(j, key) for key in ("a", "b")] == [["intent", "accepted"]] * 2
-    assert j.store.prune_effects(settled_before=clock.now + 1) == 2
+    assert j.store.prune_effects(older_than=timedelta(0)) == 2
 
 
 def test_async_predicate_is_rejected(j: Journal, clock: Clock) -> None:
@@ -217,27 +220,26 @@ def test_async_predicate_is_rejected(j: Journal, clock: Clock) -> None:
     accept(j, "k")
 
     with pytest.raises(TypeError, match="keep"):
-        j.store.prune_effects(settled_before=clock.now + 1, keep=keep)
+        j.store.prune_effects(older_than=timedelta(0), keep=keep)
     assert [record.key for record in j.effects()] == ["k"]
 
 
 # Invalid arguments
 
 
-@pytest.mark.parametrize("time", [None, True, 1.0, "1"])
+@pytest.mark.parametrize("period", [None, True, 30, "1"])
 @pytest.mark.invalid_input
-def test_non_integer_cutoff_is_rejected(j: Journal, time: Any) -> None:
+def test_period_that_is_not_a_timedelta_is_rejected(j: Journal, period: Any) -> None:
     accept(j, "k")
-    with pytest.raises(TypeError, match="settled_before"):
-        j.store.prune_effects(settled_before=time)
+    with pytest.raises(TypeError, match="older_than must be a timedelta"):
+        j.store.prune_effects(older_than=period)
     assert phases(j, "k") == ["intent", "accepted"]
 
 
-@pytest.mark.parametrize("time", [-1, 2**63])
 @pytest.mark.invalid_input
-def test_out_of_range_cutoff_is_rejected(j: Journal, time: int) -> None:
-    with pytest.raises(ValueError, match=str(time)):
-        j.store.prune_effects(settled_before=time)
+def test_negative_period_is_rejected(j: Journal) -> None:
+    with pytest.raises(ValueError, match="older_than"):
+        j.store.prune_effects(older_than=timedelta(days=-1))
 
 
 def test_readonly_handle_rejects_prune_and_detects_pruned_keys(
@@ -246,12 +248,12 @@ def test_readonly_handle_rejects_prune_and_detects_pruned_keys(
     j = open_journal()
     for key in ("a", "b"):
         accept(j, key)
-    j.store.prune_effects(settled_before=clock.now + 1, keep=lambda record: record.key == "b")
+    j.store.prune_effects(older_than=timedelta(0), keep=lambda record: record.key == "b")
     j.close()
     reader = open_journal(readonly=True)
 
     with pytest.raises(JournalUsageError):
-        reader.store.prune_effects(settled_before=0, keep=unused())
+        reader.store.prune_effects(older_than=timedelta(days=1), keep=unused())
     for call in (
         lambda: accept(reader, "a"),
         lambda: reader.run_effect("a", unused()),
@@ -272,7 +274,7 @@ def test_effect_methods_raise_for_pruned_key(j: Journal, clock: Clock) -> None:
     accept(j, "k")
     position = j.head()
     accept(j, "other")
-    j.store.prune_effects(settled_before=clock.now + 1)
+    j.store.prune_effects(older_than=timedelta(0))
     head = j.head()
     for call in (
         lambda: j.effect("k", run=unused(), reconcile=unused()),
@@ -291,7 +293,7 @@ def test_effect_methods_raise_for_pruned_key(j: Journal, clock: Clock) -> None:
 
 def test_concurrent_calls_for_pruned_key_all_raise(j: Journal, clock: Clock) -> None:
     accept(j, "k")
-    j.store.prune_effects(settled_before=clock.now + 1)
+    j.store.prune_effects(older_than=timedelta(0))
 
     calls = start_together(8, partial(j.effect, "k", run=unused(), reconcile=unused()))
 
@@ -300,7 +302,7 @@ def test_concurrent_calls_for_pruned_key_all_raise(j: Journal, clock: Clock) -> 
 
 def test_pruned_key_can_be_cleared(j: Journal, clock: Clock) -> None:
     accept(j, "k")
-    j.store.prune_effects(settled_before=clock.now + 1)
+    j.store.prune_effects(older_than=timedelta(0))
 
     j.clear_effect("k", reason="the letter came back")
 
@@ -321,9 +323,9 @@ def test_pruned_key_can_be_cleared(j: Journal, clock: Clock) -> None:
 
 def test_pruning_cleared_key_does_not_restore_tombstone(j: Journal, clock: Clock) -> None:
     accept(j, "k")
-    j.store.prune_effects(settled_before=clock.now + 1)
+    j.store.prune_effects(older_than=timedelta(0))
     j.clear_effect("k", reason="r")
-    assert j.store.prune_effects(settled_before=clock.now + 1) == 0
+    assert j.store.prune_effects(older_than=timedelta(0)) == 0
 
     assert j.store.history("k") == []
     assert list(j.store.verify()) == []
@@ -332,7 +334,7 @@ def test_pruning_cleared_key_does_not_restore_tombstone(j: Journal, clock: Clock
 
 def test_unknown_key_is_not_reported_as_pruned(j: Journal, clock: Clock) -> None:
     accept(j, "k")
-    j.store.prune_effects(settled_before=clock.now + 1)
+    j.store.prune_effects(older_than=timedelta(0))
 
     assert (j.get_effect("never"), j.store.history("never")) == (None, [])
     with pytest.raises(EffectConflictError):
@@ -355,7 +357,7 @@ def test_recovery_counts_pruned_effects_as_reused(j: Journal, clock: Clock, conc
         yield Intent(committed.effect_key("charge"), run=lambda: "c")
 
     assert j.recover(intents=intents).ran == 8
-    assert j.store.prune_effects(settled_before=clock.now + 1, keep=lambda r: r.key[2] == "1") == 6
+    assert j.store.prune_effects(older_than=timedelta(0), keep=lambda r: r.key[2] == "1") == 6
     j.append("s", 4, op_id="4")
 
     settled = j.recover(intents=intents, on_unresolved="retry", concurrency=concurrency)
@@ -368,7 +370,7 @@ def test_recovery_counts_pruned_effects_as_reused(j: Journal, clock: Clock, conc
 def test_recovery_reuses_pruned_effect_with_different_guarantee(j: Journal, clock: Clock) -> None:
     j.append("s", 1, op_id="1")
     accept(j, "k")
-    j.store.prune_effects(settled_before=clock.now + 1)
+    j.store.prune_effects(older_than=timedelta(0))
 
     settled = j.recover(intents=lambda committed: [Intent("k", run=unused())])
 
@@ -388,7 +390,7 @@ def test_prune_frees_space_in_full_journal(open_journal: Callable[..., Journal],
             accept(j, ("k", count), "p" * 1_000)
             count += 1
 
-    assert j.store.prune_effects(settled_before=clock.now + 1) == count
+    assert j.store.prune_effects(older_than=timedelta(0)) == count
 
     for number in range(count // 4):
         accept(j, ("new", number), "p" * 1_000)
@@ -406,7 +408,7 @@ def test_prune_during_listing_skips_no_retained_effect(j: Journal, clock: Clock)
     listing = iter(j.effects())
     first = next(listing)
 
-    j.store.prune_effects(settled_before=clock.now + 1, keep=lambda record: record.key[1] % 2 == 0)
+    j.store.prune_effects(older_than=timedelta(0), keep=lambda record: record.key[1] % 2 == 0)
 
     numbers = [int(record.key[1]) for record in (first, *listing)]
     assert numbers == sorted(set(numbers))
@@ -422,7 +424,7 @@ def test_prune_during_read_skips_no_operation(j: Journal, clock: Clock) -> None:
     reading = iter(j.read())
     first = next(reading)
 
-    j.store.prune_effects(settled_before=clock.now + 1)
+    j.store.prune_effects(older_than=timedelta(0))
 
     assert [first.data, *(committed.data for committed in reading)] == list(range(300))
 
@@ -436,11 +438,11 @@ def test_effect_in_flight_is_not_pruned(j: Journal, clock: Clock) -> None:
     owner = BackgroundCall(lambda: j.effect("k", run=blocker, reconcile=unused()))
     blocker.wait_until_entered()
 
-    assert j.store.prune_effects(settled_before=clock.now + 1) == 0
+    assert j.store.prune_effects(older_than=timedelta(0)) == 0
     blocker.open()
 
     assert owner.result() == Accepted("m", "run")
-    assert j.store.prune_effects(settled_before=clock.now + 1) == 1
+    assert j.store.prune_effects(older_than=timedelta(0)) == 1
 
 
 @pytest.mark.slow
@@ -448,7 +450,7 @@ def test_concurrent_prunes_count_each_effect_once(j: Journal, clock: Clock) -> N
     for number in range(400):
         accept(j, number_key(number))
 
-    calls = start_together(4, lambda: j.store.prune_effects(settled_before=clock.now + 1))
+    calls = start_together(4, lambda: j.store.prune_effects(older_than=timedelta(0)))
 
     assert sum(call.result() for call in calls) == 400
     assert j.store.stats().pruned == 400
@@ -472,10 +474,10 @@ def test_effects_run_once_while_processes_prune(j: Journal, clock: Clock, start_
 
     waiting = BackgroundCall(wait_for_peers)
     while not ended.is_set():
-        pruned += j.store.prune_effects(settled_before=2**63 - 1)
+        pruned += j.store.prune_effects(older_than=timedelta(0))
         assert list(j.store.verify()) == []
     reports = waiting.result()
-    pruned += j.store.prune_effects(settled_before=2**63 - 1) + sum(report["pruned"] for report in reports)
+    pruned += j.store.prune_effects(older_than=timedelta(0)) + sum(report["pruned"] for report in reports)
 
     # For each key, one peer ran the effect and the other found it accepted or pruned.
     assert sum(report["ran"] for report in reports) == 150
@@ -509,11 +511,11 @@ def test_result_is_kept_while_a_saved_cursor_has_not_passed_its_event(j: Journal
     j.save_cursor("shipping", j.recover(intents=shipments))
     clock.advance(DAY)
 
-    assert j.store.prune_effects(settled_before=clock()) == 1
+    assert j.store.prune_effects(older_than=timedelta(0)) == 1
 
     is_mail_down = False
     j.save_cursor("shipping", j.recover(j.cursor("shipping"), intents=shipments))
     clock.advance(DAY)
 
     assert mailed == ["parcel-1"]
-    assert j.store.prune_effects(settled_before=clock()) == 2
+    assert j.store.prune_effects(older_than=timedelta(0)) == 2

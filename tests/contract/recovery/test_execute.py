@@ -341,7 +341,8 @@ def erase(shop: Shop, _clock: Clock) -> None:
 
 def prune(shop: Shop, clock: Clock) -> None:
     shop.recover()
-    assert shop.j.store.prune_effects(settled_before=clock.advance(DAY_NS)) == 3
+    clock.advance(DAY_NS)
+    assert shop.j.store.prune_effects(older_than=timedelta(0)) == 3
 
 
 @pytest.mark.parametrize("delete", [erase, prune])
@@ -359,7 +360,8 @@ def test_success_stays_final_after_pruning(shop: Shop, clock: Clock) -> None:
     shop.recover()
     shop.set_stock("sold out")
     shop.recover()
-    assert shop.j.store.prune_effects(settled_before=clock.advance(DAY_NS)) == 4
+    clock.advance(DAY_NS)
+    assert shop.j.store.prune_effects(older_than=timedelta(0)) == 4
 
     assert (shop.recover(0).stopped, shop.sent) == (None, SHIPPED)
 

@@ -1,7 +1,7 @@
 """The options of an `Intent`, and the mistakes in intents that a consumer logs."""
 
-import time
 from collections.abc import Callable, Iterable
+from datetime import timedelta
 from functools import partial
 from typing import Any
 
@@ -78,7 +78,7 @@ def test_permanent_failure_is_passed_again_after_pruning_and_a_deployment(
         order(j, "bad")
         last = order(j, "good")
         first = j.recover(intents=intents, concurrency=concurrency)
-        assert j.store.prune_effects(settled_before=time.time_ns()) == 2
+        assert j.store.prune_effects(older_than=timedelta(0)) == 2
 
     shop.options = {"idempotent": False if idempotent else "forever"}
     second = open_journal().recover(intents=intents, concurrency=concurrency)

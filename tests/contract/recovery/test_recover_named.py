@@ -255,7 +255,8 @@ def test_new_name_runs_nothing_in_a_journal_with_a_history(mailer: Mailer, clock
     else:
         mailer.recover(0, intents=lambda _: [Intent("old key", lambda: None, idempotent=False)])
     if history == "pruned effect":
-        mailer.j.store.prune_effects(settled_before=clock.advance())
+        clock.advance()
+        mailer.j.store.prune_effects(older_than=timedelta(0))
 
     with pytest.raises(ValueError, match="Pass start="):
         mailer.recover()

@@ -5,7 +5,7 @@ The store takes no part in these decisions, so the tests use only LMDB. `test_re
 
 import json
 from collections.abc import Callable
-from datetime import datetime
+from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -278,7 +278,7 @@ def test_effect_that_was_redone_and_pruned_is_not_lost(shop: Shop, key: Any) -> 
     shop.lose(lambda: shop.j.effect(key, run=shop.send))
     shop.j.admin.confirm_restored(without_logs=True, trust_lookups=True, actor="ann", reason="restored")
     shop.j.effect(key, run=shop.send, reconcile=shop.find)
-    assert shop.j.store.prune_effects(settled_before=shop.clock() + 1) == 1
+    assert shop.j.store.prune_effects(older_than=timedelta(0)) == 1
     shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
     assert lost_effects(shop) == 0
 

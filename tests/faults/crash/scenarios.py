@@ -3,8 +3,8 @@
 import contextlib
 import os
 import shutil
-import time
 from collections.abc import Callable
+from datetime import timedelta
 from typing import NamedTuple
 
 import msgspec
@@ -193,7 +193,7 @@ def prune(workspace: Workspace, injector: CrashInjector) -> None:
     pruning.PRUNE_KEYS_MAX = 1  # type: ignore[misc]  # child process only
     with workspace.open() as j, injector.armed():
         j.store.prune_effects(
-            settled_before=time.time_ns(), keep=lambda record: str(record.key[1]).startswith("authoritative")
+            older_than=timedelta(0), keep=lambda record: str(record.key[1]).startswith("authoritative")
         )
 
 

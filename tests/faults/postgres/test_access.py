@@ -6,6 +6,7 @@ import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -217,7 +218,7 @@ def test_planted_routines_are_never_called(new_cluster: Any) -> None:
         with connect(url) as connection:
             j.enqueue(connection, "s", 1, op_id="1")
         assert j.drain() == 1
-        assert j.store.prune_effects(settled_before=2**62)
+        assert j.store.prune_effects(older_than=timedelta(0))
     for command in ("stats", "owners", "verify", "vacuum", "restore --mark"):
         assert run("store", *command.split(), url).exit_code == 0, command
     assert run("log", url).exit_code == 0

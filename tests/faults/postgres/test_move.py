@@ -9,6 +9,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -255,7 +256,7 @@ def test_records_rewritten_after_the_first_pass_are_copied_again(new_pair: Any) 
     with journal.open(source, state=COUNT) as j:
         j.store.compact("orders", 1)
         j.save_cursor("mailer", j.head())
-        assert j.store.prune_effects(settled_before=2**62) == 2
+        assert j.store.prune_effects(older_than=timedelta(0)) == 2
         j.store.reset("many")
     expected = contents(source)
     move(source, target)

@@ -504,11 +504,11 @@ class Model:
 
     def _resolve(self, key: Key, outcome: Script) -> None:
         if outcome[0] == "accepted":
-            self._accept(key, outcome[1], "resolve", "operator")
+            self._accept(key, outcome[1], "resolve", "operator (by ann)")
         elif outcome[0] == "uncertain":
-            self._become_uncertain(key, "resolve", "operator")
+            self._become_uncertain(key, "resolve", "operator (by ann)")
         else:
-            self._fail(key, "resolve", "operator")
+            self._fail(key, "resolve", "operator (by ann)")
 
     def resolve(self, key: Key, outcome: Script, *, is_current: bool) -> None:
         record = self.records[key]

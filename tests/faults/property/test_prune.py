@@ -3,6 +3,7 @@
 import os
 import tempfile
 from collections.abc import Callable
+from datetime import timedelta
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -80,7 +81,7 @@ class JournalPair:
                 self.pruned.discard(arguments[0])
 
     def prune(self, age: int, kept: set[Any]) -> None:
-        before = self.now - age * 1_000
+        before = self.now - age * 1_000 + 1
         due = {
             record.key
             for record in self.other.effects(phase="accepted")
@@ -91,7 +92,9 @@ class JournalPair:
             for entry in self.other.store.log()
             if entry.kind == "durability/step" and to_nanoseconds(entry.at) < before
         }
-        count = self.one.store.prune_effects(settled_before=before, keep=lambda record: record.key in kept)
+        count = self.one.store.prune_effects(
+            older_than=timedelta(microseconds=age), keep=lambda record: record.key in kept
+        )
         assert count == len(due) + len(steps - self.pruned_steps)
         self.pruned_steps |= steps
         self.pruned |= due

@@ -6,6 +6,7 @@ import logging
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from datetime import timedelta
 from logging.handlers import WatchedFileHandler
 from pathlib import Path
 from typing import Any
@@ -154,7 +155,7 @@ def test_recent_pruning_of_old_records_does_not_extend_the_period(
         j.append("orders", 1, op_id="unlogged")
     calendar.days_ago -= 3
     with journal.open(location, logger=logger) as j:
-        j.store.prune_effects(settled_before=calendar.time_ns())
+        j.store.prune_effects(older_than=timedelta(0))
         assert next(j.store.log()).kind == "pruned"
 
     nightly_audit(location, logs)

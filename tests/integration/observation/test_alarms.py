@@ -2,6 +2,7 @@
 
 import random
 from collections.abc import Iterator
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -161,7 +162,7 @@ def test_large_records_hide_only_the_refusals_before_them(j: Journal) -> None:
 def test_pruned_successes_do_not_join_refusals_into_a_run(j: Journal, clock: ManualClock) -> None:
     sell(j, ["refused", "paid"] * 10)
     clock.advance(2 * DAY)
-    assert j.store.prune_effects(settled_before=clock())
+    assert j.store.prune_effects(older_than=timedelta(0))
     assert not needs_operator(j)
 
 

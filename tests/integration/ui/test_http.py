@@ -2,6 +2,7 @@
 
 import html
 import re
+from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -56,7 +57,7 @@ def test_pages_work_after_effects_were_pruned() -> None:
         j.effect(("mail", "a"), run=lambda: "message-1")
         j.append("orders", 1, op_id="a")
         clock.advance(60)
-        assert j.store.prune_effects(settled_before=clock()) == 1
+        assert j.store.prune_effects(older_than=timedelta(0)) == 1
 
         for path in ("", "effects?all=1", "search?q=a", "search?q=mail"):
             client.get(path).raise_for_status()

@@ -5,6 +5,7 @@ import os
 import socket
 import threading
 from collections.abc import Callable, Iterator
+from datetime import timedelta
 from functools import partial
 from typing import Any
 
@@ -313,7 +314,7 @@ def test_owner_is_alive_then_silent_then_retired(open_journal: Open, postgres_ur
         j.effect("new", run=unused())
 
     assert other.admin.acknowledge("k", actor="ann", reason="refunded")
-    other.store.prune_effects(settled_before=2**62)
+    other.store.prune_effects(older_than=timedelta(0))
     assert ({entry.kind for entry in other.store.log()}, list(other.store.verify())) == ({"pruned"}, [])
 
 

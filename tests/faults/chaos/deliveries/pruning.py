@@ -1,8 +1,8 @@
 """Random kills of processes that prune and run effects concurrently."""
 
 import random
-import time
 import uuid
+from datetime import timedelta
 from functools import partial
 
 import journal
@@ -44,10 +44,10 @@ def prune(workspace: Workspace) -> None:
     """Prune in a loop. One dedicated key is pruned first, so that every run prunes something."""
     with journal.open(workspace.path) as j:
         settle(j, workspace, KEYS)
-        j.store.prune_effects(settled_before=time.time_ns())
+        j.store.prune_effects(older_than=timedelta(0))
         send_to_parent("ready")
         while True:
-            j.store.prune_effects(settled_before=time.time_ns(), keep=lambda record: record.position % 3 == 0)
+            j.store.prune_effects(older_than=timedelta(0), keep=lambda record: record.position % 3 == 0)
 
 
 def check(workspace: Workspace) -> list[bool]:
