@@ -14,7 +14,26 @@ class Edit(NamedTuple):
     new: str
 
 
+STORE_METHODS = (
+    "backup",
+    "compact",
+    "epoch",
+    "floor",
+    "forget_events",
+    "import_events",
+    "log",
+    "prune_effects",
+    "reset",
+    "stats",
+    "verify",
+)
+
 EDITS: dict[str, list[Edit]] = {
+    "v1.0.0rc7": [
+        Edit("*.py", "Admin(j)", "j.admin"),
+        Edit("*.py", "j.fire_timers(", "j.admin.fire_timers("),
+        Edit("*.py", "j.stats(", "j.store.stats("),
+    ],
     "v1.0.0rc7-all": [
         Edit("*.py", "Retry(attempts=", "Retry(stuck_after="),
         Edit("*.py", "j.record(", "j.get_effect("),
@@ -23,6 +42,18 @@ EDITS: dict[str, list[Edit]] = {
         Edit("*.py", "skipped=", "position="),
         Edit("service.py", "reader.wait(0)", "reader.drain()"),
         Edit("service.py", '"1").at\n', '"1").at_ns\n'),
-        Edit("events.py", "settled_before=clock.now", "settled_before=clock()"),
+        Edit("events.py", "settled_before=clock.now", "older_than=datetime.timedelta(microseconds=1)"),
+        Edit("events.py", "import journal.admin", "import datetime"),
+        Edit("*.py", "journal.admin.Admin(j)", "j.admin"),
+        Edit("*.py", "Admin(j)", "j.admin"),
+        Edit("*.py", "Admin(reader)", "reader.admin"),
+        *(Edit("*.py", f"j.{name}(", f"j.store.{name}(") for name in STORE_METHODS),
+        Edit("*.py", "live.backup(", "live.store.backup("),
+        Edit("*.py", "original.backup(", "original.store.backup("),
+        Edit("*.py", "j.fire_timers(", "j.admin.fire_timers("),
+        Edit("*.py", "j.restored(", "j.admin.restored("),
+        Edit("*.py", "j.confirm_restored(", 'j.admin.confirm_restored(actor="ann", reason="restored", '),
+        Edit("*.py", 'j.resolve("twice", answer, ', 'j.admin.resolve("twice", answer, actor="ann", '),
+        Edit("*.py", 'j.delete_cursor("mailer")', 'j.admin.move_cursor("mailer", None, actor="ann", reason="unused")'),
     ],
 }
