@@ -21,28 +21,40 @@ PAGES = [
     "guides/consumers",
     "guides/webhooks",
 ]
-"""The tutorials and service guides, which only mypy checks."""
+"""The tutorials and service guides."""
+
+SERVICES = ["bank", "billing", "shop", "tags"]
+"""The directories in `docs/examples`, apart from the ticket service."""
 
 
 @pytest.fixture
 def examples(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Change to a directory with the README's programs and the ticket service, and return it."""
+    """Change to a directory with the programs of the README, the examples and `PAGES`, and return it."""
     monkeypatch.chdir(tmp_path)
     write_files(ROOT / "README.md")
     assert sorted(file.name for file in tmp_path.glob("*.py")) == ["shop.py", "web.py"]
     shutil.copytree(ROOT / "docs/examples/tickets", tmp_path, dirs_exist_ok=True)
+    for name in SERVICES:
+        shutil.copytree(ROOT / "docs/examples" / name, tmp_path / f"example_{name}")
+        make_package(tmp_path / f"example_{name}")
+    for name in PAGES:
+        write_package(ROOT / f"docs/{name}.md", tmp_path / name.replace("/", "_"))
     return tmp_path
 
 
 def write_package(page: Path, package: Path) -> None:
-    """Write the programs of `page` as a package, because several pages have files of the same name."""
+    """Write the programs of `page` as a package."""
     package.mkdir()
     with contextlib.chdir(package):
         write_earlier_files(page)
         write_files(page)
     untitled = [block.text for block in read_blocks(page) if block.language == "python" and not block.title]
     (package / "__main__.py").write_text("\n".join(untitled), encoding="utf-8")
+    make_package(package)
 
+
+def make_package(package: Path) -> None:
+    """Turn a directory of programs into a package, because several examples have files of the same name."""
     files = list(package.glob("*.py"))
     modules = "|".join(re.escape(file.stem) for file in files)
     for file in files:
@@ -61,8 +73,9 @@ def check(*arguments: str) -> None:
 
 def test_strict_mypy_accepts_the_examples(examples: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """One run checks them all, because most of its time goes into the library and its dependencies."""
-    for name in PAGES:
-        write_package(ROOT / f"docs/{name}.md", examples / name.replace("/", "_"))
+    (examples / "mypy.ini").write_text(
+        "[mypy]\n[mypy-localstripe.*]\nignore_missing_imports = true\n", encoding="utf-8"
+    )
     monkeypatch.setenv("MYPYPATH", str(ROOT))
 
     # The library is checked with the project's own settings.
@@ -70,7 +83,12 @@ def test_strict_mypy_accepts_the_examples(examples: Path, monkeypatch: pytest.Mo
 
 
 def test_strict_pyright_accepts_the_examples(examples: Path) -> None:
-    settings = {"typeCheckingMode": "strict", "extraPaths": [str(ROOT)]}
+    settings = {
+        "typeCheckingMode": "strict",
+        "extraPaths": [str(ROOT)],
+        "reportMatchNotExhaustive": False,  # An `intents` function only matches the events that have effects.
+        "ignore": ["example_*/providers.py"],  # These start the fake servers, whose packages have no types.
+    }
     (examples / "pyrightconfig.json").write_text(json.dumps(settings), encoding="utf-8")
 
     check("pyright", "--pythonpath", sys.executable)
