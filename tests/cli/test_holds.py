@@ -93,7 +93,7 @@ def test_park_that_the_backup_has_is_not_suggested_again(live: Journal) -> None:
     with confirmed():
         pass
 
-    assert run(*printed_command(run("status", "copy").stdout, "park")).exit_code == 0
+    assert run(*printed_command(run("status", "copy").stdout, "dismiss")).exit_code == 0
 
     assert run_printed_commands() == ["store", "store"]
     assert run_json("status", "copy")[0]["cursors"][0]["parked"] == []
