@@ -24,9 +24,9 @@ RELEASE_WARNING: Final = "Its effects and timers then run, even if something tha
 
 _ACTIONS_ON_EVENTS: Final = ("park", "dismiss", "retry")
 _PARK_ADVICE: Final = (
-    "Park the event again with `journal park --force` and its current position, which can differ from the one in "
-    "the old logs. For a dismissal, then run `journal dismiss` too. If the event is lost as well, resubmit it "
-    "first, and `journal status` will print these commands."
+    "Park the event again with `journal park --force`, or dismiss it again with `journal dismiss --force`. Pass its "
+    "current position, which can differ from the one in the old logs. If the event is lost as well, resubmit it "
+    "first, and `journal status` will print the commands."
 )
 _ADVICE: Final = {
     lost_work.EVENT: "Resubmit each missing event's request through your service, oldest first, with its original ID "

@@ -91,6 +91,8 @@ def _park_commands(report: Report, loss: Loss) -> list[str]:
     is_passed = position in index.passed or deferred.has_passed(report.store, name, row, position)
     is_dismissed = position in index.passed and position not in index.parked
 
+    # `journal dismiss --force` could do both steps. But an event's lost parking can be listed after its lost dismissal,
+    # and would then undo it. Printing both steps here puts them in order, because a command is only printed once.
     commands = []
     if not is_passed:
         commands.append(report.command("park", name, f"{position} --force {_REPEATED}"))

@@ -176,6 +176,50 @@ def test_resolve_warns_only_if_later_effects_can_run(tmp_path: Path, is_parked: 
     assert ("later effects" in result.stderr) == ("ship slow" in receipts.done) == (not is_parked)
 
 
+def test_dismiss_parks_the_event_that_blocks_its_consumer(tmp_path: Path, terminal: Terminal) -> None:
+    with journal.open(tmp_path) as j:
+        tenants = Tenants(j)
+        tenants.fail("ann-1")
+        tenants.append("ann-1", "ann-2")
+        with tenants.running():
+            tenants.wait_for(blocked=1, deferred=2)
+
+            terminal.execute(["dismiss", j.path, "hooks", str(tenants.at["ann-1"]), "--reason=x"], 0)
+
+            wait_until(lambda: tenants.sent == ["ann-2"])
+        assert tenants.status().parked == ()
+
+
+def test_dismiss_needs_force_if_the_effect_may_have_happened(tmp_path: Path) -> None:
+    receipts = Receipts(tmp_path)
+    receipts.order("slow")
+    with receipts.running() as j:
+        wait_until_stuck(j, "uncertain", "unresolved")
+    dismiss = ("dismiss", tmp_path, "receipts", 1, "--reason=x")
+
+    assert run(*dismiss).exit_code == 2
+    assert run(*dismiss, "--force").exit_code == 0
+
+    with receipts.running() as j:
+        wait_until_current(j)
+        assert [each.action for each in status_of(j).actions] == ["park", "dismiss"]
+    assert "ship slow" not in receipts.done
+
+
+def test_dismissed_event_ahead_of_the_cursor_is_not_parked_again(tmp_path: Path) -> None:
+    with journal.open(tmp_path) as j:
+        j.recover("receipts", intents=lambda _: [], start="end")
+        j.append("orders", 1, op_id="first")
+        second = j.append("orders", 2, op_id="second")
+    dismiss = ("dismiss", tmp_path, "receipts", second.position, "--force", "--reason=x")
+    assert run(*dismiss).exit_code == 0
+
+    assert run(*dismiss).exit_code == 1
+
+    with journal.open(tmp_path) as j:
+        assert [each.action for each in status_of(j).actions] == ["park", "dismiss"]
+
+
 def test_move_back_warns_of_new_keys_and_needs_force_for_unhandled_events(tmp_path: Path) -> None:
     Receipts(tmp_path).abandon()
     move = ("cursor", tmp_path, "receipts", "--reason=x")
@@ -200,6 +244,8 @@ def test_move_back_warns_of_new_keys_and_needs_force_for_unhandled_events(tmp_pa
         ("retry receipts --stream=orders --resend --reason=x", 1, "permanently failed event"),
         ("dismiss receipts --reason=x", 2, "either a position"),
         ("dismiss receipts 1 --stream=orders --reason=x", 2, "either a position"),
+        ("dismiss receipts 1 --reason=x", 1, "not stopped at position 1"),
+        ("dismiss receipts --all --force --reason=x", 2, "--force needs a position"),
         ("dismiss receipts 1 --dry-run", 2, "needs --stream"),
         ("dismiss receipts --stream=orders", 2, "--reason"),
         ("dismiss receipts --stream=orders --reason=x", 1, "no waiting event"),
