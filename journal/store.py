@@ -211,7 +211,7 @@ class StoreAdmin(BlockingApi):
         are left, write `j.read("orders", after=j.store.floor("orders"))`.
 
         Without `stream`, the result is the latest such point of all streams. Do not start a new reader there, because
-        it would skip the earlier events of every other stream.
+        it would miss the earlier events of every other stream.
         """
         return self._read(log_reading.floor, stream)
 

@@ -81,7 +81,7 @@ class EffectRounds:
         ):
             raise ValueError(
                 f"consumer {cursor.name!r} is new, but there are events already. Pass start='beginning' to handle "
-                "them or start='end' to skip them. If you renamed the consumer, use its old name."
+                "them or start='end' to leave them out. If you renamed the consumer, use its old name."
             )
         yield from cursor.create(position)
 

@@ -92,7 +92,7 @@ def _check_stream_change(name: str, saved_stream: str | None, new: CursorRow) ->
         return
     others = "all streams" if new.stream is None else f"stream {new.stream!r}"
     raise ValueError(
-        f"cursor {name!r} belongs to stream {saved_stream!r}, so it would skip earlier events of {others}. "
+        f"cursor {name!r} belongs to stream {saved_stream!r}, so it would miss earlier events of {others}. "
         "Use a new name. If you want to start again from the first event, delete the cursor with "
         "j.admin.move_cursor(name, None, ...)."
     )

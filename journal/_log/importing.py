@@ -107,5 +107,5 @@ def _commit_halves(
 
 
 def _note_row(error: Exception, number: int) -> None:
-    note = f"This is row {number} of the import. Earlier rows may be stored, and a repeated import skips them."
+    note = f"This is row {number} of the import. Earlier rows may be stored, and a repeated import ignores them."
     vars(error).setdefault("__notes__", []).append(note)  # `add_note` fails if a subclass of `Refused` is frozen.

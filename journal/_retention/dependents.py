@@ -68,7 +68,7 @@ def describe_unread(saved: SavedCursor, position: int) -> str:
     return (
         f"saved cursor {saved.name!r} has not reached position {position}. Let its reader catch up. "
         "If it is a failing read model, deploy a fix for the error that `journal status` shows. "
-        "If the cursor is unused, delete it, which skips the effects of all its unread events. "
+        "If the cursor is unused, delete it, which drops the effects of all its unread events. "
         "If you don't need this stream's waiting events, dismiss them with `journal dismiss --stream`"
     )
 

@@ -60,7 +60,8 @@ def cancel_timer(
     To list a stream's timers, pass the stream to `journal show`. If the cancelled timer was blocking others that are
     due, they fire next.
 
-    For a cron timer, its ID skips only the pending run. Its name ends the timer, until your service declares it again.
+    For a cron timer, its ID cancels only the pending run. Its name ends the timer, until your service declares it
+    again.
 
     Exits with 1 if there is no such timer, for example because it has just fired.
 

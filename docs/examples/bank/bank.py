@@ -34,7 +34,7 @@ accounts = Reducer(Account, evolve, Account, prefix="account-", events=Event)
 
 # Commands
 
-# A read model never skips an event, so accept only what SQLite can store.
+# A read model must apply every event, so accept only what SQLite can store.
 Name = Annotated[str, Field(pattern=r"^[\w-]{1,40}$")]
 Email = Annotated[str, Field(pattern=r"^[\w.+-]+@[\w.-]+$", max_length=254)]
 Cents = Annotated[int, Field(gt=0, lt=10**12)]

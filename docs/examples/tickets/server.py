@@ -21,7 +21,7 @@ from journal.errors import (
     JournalUnavailableError,
 )
 
-# A read model never skips an event, so accept only what it can store.
+# A read model must apply every event, so accept only what it can store.
 Id = Annotated[str, Path(pattern=r"^[A-Za-z0-9_-]{1,50}$")]
 
 

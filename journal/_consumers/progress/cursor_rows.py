@@ -137,7 +137,7 @@ class CursorView(ABC):
 
     def check_usable(self, row: CursorRow | None) -> CursorRow:
         """Return the stored row. Raise `ValueError` if there is none, or if it belongs to another kind of reader."""
-        if row is None:  # Applying `start` again would skip events, or handle those from before the first start.
+        if row is None:  # Applying `start` again would miss events, or handle those from before the first start.
             raise ValueError(f"cursor {self.name!r} was deleted while in use. Stop its consumer before you delete it.")
         if row.kind == READ_MODEL_KIND and not self._is_read_model:
             raise ValueError(f"cursor {self.name!r} belongs to a read model. Use another name.")

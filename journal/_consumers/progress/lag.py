@@ -49,9 +49,9 @@ def check_beginning(reader: _storage.Reader, name: str, stream: str | None) -> N
         stream_argument = "" if stream is None else f", stream={stream!r}"
         error.problem = (
             f"consumer {name!r} cannot start at the beginning, because events are compacted through position "
-            f"{error.floor}. To skip all events up to there, first call "
+            f"{error.floor}. To leave out all events up to there, first call "
             f"save_cursor({name!r}, {error.floor}{stream_argument}) on a handle from journal.open(). "
-            "To skip the later ones too, pass start='end'."
+            "To leave out the later ones too, pass start='end'."
         )
         raise
 

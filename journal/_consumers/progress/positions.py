@@ -50,7 +50,7 @@ def next_cursor(walk: WalkPositions, next_parked: int | None = None) -> int:
         return cursor
     if walk.stream is not None:  # Its index leads straight to its next event.
         return cursor
-    # If this restore is replaced by one from a newer backup, a cursor after it would skip that backup's events.
+    # If this restore is replaced by one from a newer backup, a cursor after it would miss that backup's events.
     is_within_backup = walk.backup_head is not None and cursor <= walk.backup_head
     if is_within_backup:
         return cursor

@@ -71,7 +71,7 @@ class SharedCursor(CursorView):
         """Return the stored row, or raise if the cursor was moved or deleted. Another call's progress doesn't count."""
         row = self.read(reader)
         # Someone may have deleted and recreated the cursor since we read it, which resets its revision. Compare the
-        # position and the start too, or we could save our old progress over the new cursor and skip its events.
+        # position and the start too, or we could save our old progress over the new cursor and miss its events.
         if row is None or row.cursor < self.row.cursor:
             raise CursorLostError
         if (row.revision, row.start, row.stream) != (self.row.revision, self.row.start, self.stream):
