@@ -116,9 +116,8 @@ class LossFinder:
         action, consumer = line.text("action"), line.text("consumer")
         loss = msgspec.structs.replace(_loss(line, action), consumer=consumer, action_at=line.integer("action_at"))
         match action:
-            case records.PARK_ACTION | "dismiss" | "retry" if (
-                loss.name
-            ):  # Without a stream, a retry has only ended a delay.
+            # Without a stream, a retry has only ended a delay.
+            case records.PARK_ACTION | "dismiss" | "retry" if loss.name:
                 return loss if self._is_action_lost(loss) else None
             case "move" | "delete":
                 loss = _on_consumer(loss)

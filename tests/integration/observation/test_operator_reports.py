@@ -216,4 +216,4 @@ def test_ticket_rules_leave_out_what_already_pages() -> None:
     watched = set(re.findall(r"expr: .*?(journal_\w+)", tickets))
 
     assert not watched & {"journal_consumer_stuck", "journal_known_duplicates", "journal_missing_effects"}
-    assert "> 86400 unless on (path, cursor) journal_consumer_stuck" in tickets
+    assert "> 86400 unless on (path, cursor) journal_consumer_stuck" in " ".join(tickets.split())

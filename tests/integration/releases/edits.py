@@ -40,6 +40,8 @@ EDITS: dict[str, list[Edit]] = {
         Edit("*.py", ".skip_event(", ".park_event("),
         Edit("*.py", ".skipped", ".parked"),
         Edit("*.py", "skipped=", "position="),
+        # The saved reports have the action's old name.
+        Edit("*.py", "each.action", 'each.action.replace("park", "skip")'),
         Edit("service.py", "reader.wait(0)", "reader.drain()"),
         Edit("service.py", '"1").at\n', '"1").at_ns\n'),
         Edit("events.py", "settled_before=clock.now", "older_than=datetime.timedelta(microseconds=1)"),

@@ -10,8 +10,8 @@ from journal import Committed, Intent, Journal, NotPerformed
 from journal.ui import create_app
 from tests.support.browser import serve
 
-JARGON = re.compile("stalled|unresolved|unfinished|intent|proof", re.IGNORECASE)
-"""Words that no page may show."""
+JARGON = re.compile("stalled|unresolved|unfinished|intent|proof(?!-rejected)", re.IGNORECASE)
+"""Words that no page may show. The state `proof-rejected` has the same name everywhere."""
 HOSTILE = "\"' data-evil </title></select></pre><img data-evil src=x onerror=alert(1)>{{7*7}}/../?&#%\u202e" + "W" * 60
 LOST_KEY = ("mail", "lost@example.org")
 LOST = 'effect?key=["mail","lost@example.org"]'
