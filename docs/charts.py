@@ -21,8 +21,8 @@ EVENT_WORKLOADS = {
     "Read a stream of 50": "Read a stream of 50",
     "Rebuild a growing state": "The same without `copy=False`",
     "The same with copy=False": "Rebuild a state that grows to 400 items",
-    "consume, one effect each": "`consume`, one effect per event",
-    "project, in memory": "`project`",
+    "consumer, one effect each": "`consumer`, one effect per event",
+    "projection, in memory": "`projection`",
 }
 """The label of each row in the chart, and in the benchmark's output."""
 

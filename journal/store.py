@@ -143,7 +143,7 @@ class StoreAdmin(BlockingApi):
                 they contain order IDs.
             past_failures: Also delete an event whose effect failed with a `permanent` exception, if nobody has resolved
                 that for the period. It can then never be retried.
-            past_read_models: Also delete events that a read model or `project` has applied. Rebuilding a read model
+            past_read_models: Also delete events that a read model or `projection` has applied. Rebuilding a read model
                 then raises `CompactedCursorError`, unless its `past_compacted` covers their streams.
 
         Raises:

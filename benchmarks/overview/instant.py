@@ -134,7 +134,7 @@ def _print_rates(results: Mapping[str, Rates], peer_version: str | None) -> None
 def _print_equal_work(results: Mapping[str, Rates]) -> None:
     caption = (
         f"Equal work: {PEER} also saves an intent before each effect, and the outcome after it."
-        "\nThat takes two commits for each event, as in `consume`."
+        "\nThat takes two commits for each event, as in `consumer`."
         " In a backlog, it can instead share one between an outcome and the next intent."
         "\nMedian throughput in events per second. In the last ratio, only the journal logs at INFO level."
     )

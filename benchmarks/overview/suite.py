@@ -58,7 +58,7 @@ def _workloads(backlog: int) -> list[Workload]:
         short("append", "Append", append, appenders),
         short("threads", f"Append from {THREADS} threads", partial(append, threads=THREADS), appenders),
         short("batch", f"Append {BATCH_EVENTS} at once", partial(append, batch=BATCH_EVENTS), appenders),
-        Workload("consume", "Effects in `consume`", consume, seconds=instant.BACKLOG_ROW_SECONDS),
+        Workload("consume", "Effects in `consumer`", consume, seconds=instant.BACKLOG_ROW_SECONDS),
         Workload("live", "One live event, in a consumer", partial(live, in_background=True), live_systems),
         Workload("live", "One live event, in the caller", partial(live, in_background=False), live_systems),
         short("recover", "`recover`, new events", partial(recover, settled=False), (JOURNAL, LOGGING)),

@@ -8,7 +8,7 @@ import uuid
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from functools import partial, reduce
 from pathlib import Path
@@ -182,10 +182,14 @@ class JournalStore(Store):
         self._journal.append_across(operations, expected=dict.fromkeys(streams, expected))
 
     def consuming(self, send: Callable[[Any], object]) -> AbstractContextManager[None]:
-        return self._running(partial(self.consume, send))
+        return self._running(self._consumer(send))
 
     def consume(self, send: Callable[[Any], object]) -> None:
-        self._journal.consume("mail", intents=partial(intents, send), start="beginning")
+        with self._consumer(send) as done:
+            done.result()
+
+    def _consumer(self, send: Callable[[Any], object]) -> AbstractContextManager[Future[None]]:
+        return self._journal.consumer("mail", intents=partial(intents, send), start="beginning")
 
     def consuming_live(self, send: Callable[[Any], object]) -> AbstractContextManager[None]:
         return self.consuming(send)
@@ -199,16 +203,12 @@ class JournalStore(Store):
                 apply(committed.data)
             self._checkpoint = page[-1].position
 
-        return self._running(
-            partial(self._journal.project, "view", apply=apply_page, checkpoint=lambda: self._checkpoint)
-        )
+        return self._running(self._journal.projection("view", apply=apply_page, checkpoint=lambda: self._checkpoint))
 
     @contextmanager
-    def _running(self, consumer: Callable[[], None]) -> Iterator[None]:
-        with ThreadPoolExecutor(1) as pool, self._journal:  # Closing the journal stops the consumer.
-            running = pool.submit(consumer)
+    def _running(self, block: AbstractContextManager[object]) -> Iterator[None]:
+        with self._journal, block:
             yield
-        running.result()
         self._journal = journal.open(self._location)
 
     def follow(self) -> Iterator[Any]:

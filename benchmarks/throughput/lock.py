@@ -134,7 +134,7 @@ def _consume(location: str) -> float:
 
 
 def _backlogs(options: measure.Options, cluster: Cluster) -> None:
-    workloads = [Workload("`consume`", BATCH_EVENTS, _consume)]
+    workloads = [Workload("`consumer`", BATCH_EVENTS, _consume)]
     caption = f"A backlog of {BATCH_EVENTS} events with one effect each. The few commits that set it up count too."
     _print(options, cluster, caption, workloads)
 

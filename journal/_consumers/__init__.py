@@ -4,8 +4,8 @@ Each public call has a module here:
 
     recover         `recover` with a position: one walk of `recovery.walker`
     named_recovery  `recover` with a name: `rounds` until the first stop, on a cursor without an owner
-    consume         `consume`: `rounds` with one worker, and otherwise the endless walk of `concurrent`
-    project         `project`: each round applies one of the `pages` to a read model
+    consume         `consumer`: `rounds` with one worker, and otherwise the endless walk of `concurrent`
+    project         `projection`: each round applies one of the `pages` to a read model
 
 For the last two, `loop` owns the cursor, waits for events and retries a failed round, until `control` stops it.
 `results` implements `Journal.result`, with which an event's code reads the outcome of an earlier effect.

@@ -1,4 +1,4 @@
-"""`Journal.consume`: rounds that walk the events as `recover` does, or with several workers, one endless walk."""
+"""`Journal.consumer`: rounds that walk the events as `recover` does, or with several workers, one endless walk."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The loop that `Journal.consume` and `Journal.project` share: own the cursor, run a round, wait, and repeat."""
+"""The loop that `Journal.consumer` and `Journal.projection` share: own the cursor, run a round, wait, and repeat."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ RESTART: Final = Restart.RESTART
 
 
 class Consumer(ABC):
-    """One call of `consume` or `project`. The caller drives `run`, and then `release`, however `run` has ended."""
+    """One consumer or projection. The caller drives `run`, and then `release`, however `run` has ended."""
 
     _kind: str
     _idle_seconds = math.inf
@@ -92,17 +92,13 @@ class Consumer(ABC):
         name = self._cursor.name
         if self._ctx.consumers.setdefault(name, self) is not self:
             raise ValueError(f"consumer {name!r} is already running in this process. Give each consumer its own name.")
-        has_cursor = False
+        if not self.control.is_stopping():
+            yield from self._start()
         while not self.control.is_stopping():
             try:
-                if not has_cursor:
-                    yield from self._start()
-                has_cursor = True
                 with contextlib.suppress(RoundAbortedError):
                     yield from self._lead()
             except OUTAGES as error:
-                if self.control.on_start is not None:
-                    raise
                 self._ctx.on_consumer_error(error)
                 yield Log(
                     "warning", "consumer_failed", {"consumer": name, "error": error_text(error, self._ctx.redact)}

@@ -1,4 +1,4 @@
-"""`Journal.recover` with a cursor's name: the rounds of `consume`, until the end of the log or the first stop."""
+"""`Journal.recover` with a cursor's name: the rounds of a consumer, until the end of the log or the first stop."""
 
 from __future__ import annotations
 

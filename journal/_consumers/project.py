@@ -1,4 +1,4 @@
-"""`Journal.project`: a consumer that keeps a read model.
+"""`Journal.projection`: a consumer that keeps a read model.
 
 Only the read model's checkpoint decides which events are applied. The saved cursor follows it.
 """

@@ -23,6 +23,7 @@ import pytest
 import journal
 from journal import Journal
 from tests.support.cli import json_logger, printed_command, run, run_json
+from tests.support.consumers import run_consumer
 from tests.support.threads import wait_until
 
 CONFIRM = ("store", "confirm-restored", "copy", "--reason", "disk failure")
@@ -327,7 +328,7 @@ def test_dry_run_lists_only_the_parks_that_were_lost(live: Journal) -> None:
         live.admin.park_event("mailer", position, **SIGNED)
 
     with ThreadPoolExecutor() as pool, contextlib.closing(live):
-        pool.submit(live.consume, "mailer", intents=derive, start="beginning")
+        pool.submit(run_consumer, live, "mailer", intents=derive, start="beginning")
         park_when_stuck(1)
         live.store.backup("copy")
         park_when_stuck(2)

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+import journal
 from journal import Journal, SequenceConflictError
 from journal.errors import InvalidCursorError
 from tests.support.stubs import unused
@@ -23,7 +24,6 @@ def functions(error: BaseException, *packages: str) -> list[str]:
         (lambda j: j.append("orders", 1, op_id="1", expected=7), SequenceConflictError),
         (lambda j: j.append("orders", 1, op_id="1", expected="7"), TypeError),
         (lambda j: j.sequence(""), ValueError),
-        (lambda j: j.consume("", intents=unused()), ValueError),
         (lambda j: j.wait_for_cursor("mail", 0, timeout="soon"), TypeError),
     ],
 )
@@ -34,6 +34,13 @@ def test_mistake_shows_the_method_and_the_line_that_raised(
         call(j)
 
     assert len(functions(raised.value, "journal", "recovery")) == 2
+
+
+def test_mistake_in_a_block_shows_only_the_frames_of_the_block() -> None:
+    with journal.open(":memory:") as j, pytest.raises(ValueError) as raised, j.consumer("", intents=unused()):
+        pass
+
+    assert functions(raised.value, "journal", "recovery") == ["__enter__", "_run", "_serve"]
 
 
 def test_exception_keeps_the_frames_of_the_application(j: Journal) -> None:

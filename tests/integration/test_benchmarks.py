@@ -19,7 +19,7 @@ from benchmarks.support.systems import open_store
 
 ROOT = Path(__file__).parents[2]
 DEPENDENCIES = ["cronsim", "lmdb", "msgspec", "structlog"]
-EFFECTS = ["Effects in `consume`", "One live event, in a consumer", "One live event, in the caller"]
+EFFECTS = ["Effects in `consumer`", "One live event, in a consumer", "One live event, in the caller"]
 START = "Process start to first `recover`"
 PHASES = ["First", "Steady", "Restart", "Drain"]
 TENANT_TARGETS = "The journal's targets for the healthy tenants."
@@ -67,7 +67,7 @@ def test_default_suite_compares_with_eventsourcing_if_it_is_installed(tmp_path: 
     assert result.returncode == 0, result.stderr
     assert compared_rows(result.stdout, "without INFO logging") >= {"Append", *EFFECTS}
     assert compared_rows(result.stdout, "Equal work", "Two") == {START, *EFFECTS}
-    assert compared_rows(result.stdout, "Equal work", "One, shared") == {"Effects in `consume`"}
+    assert compared_rows(result.stdout, "Equal work", "One, shared") == {"Effects in `consumer`"}
     for commits in ("Two", "One, shared"):
         assert compared_rows(result.stdout, "An ordered backlog", commits) == {"`concurrency=1`", "`concurrency=2`"}
     _, *paragraphs = result.stdout.split("\n\n")

@@ -26,7 +26,7 @@ class Loop:
         if self._pid != os.getpid():
             self._pid = os.getpid()
             self._loop = asyncio.new_event_loop()
-            self._thread = threading.Thread(target=self._loop.run_forever, name="loop", daemon=True)
+            self._thread = threading.Thread(target=self._serve, name="loop", daemon=True)
             self._thread.start()
         outcome = _outcome_of(start)
         if threading.current_thread() is self._thread:
@@ -41,6 +41,13 @@ class Loop:
         if error is not None:
             raise error
         return value
+
+    def _serve(self) -> None:
+        while True:
+            # These escape from a consumer's task and stop the loop. The test gets them when it awaits the task.
+            with contextlib.suppress(KeyboardInterrupt, SystemExit):
+                self._loop.run_forever()
+                return
 
     @property
     def thread(self) -> int:
@@ -95,6 +102,15 @@ class LoopJournal:
 
     def close(self) -> None:
         self._loop.run(self._journal.close)
+
+    def await_block(self, method: str, name: str, **options: Any) -> None:
+        """Enter the block of `consumer` or `projection`, and await its task."""
+
+        async def serve() -> None:
+            async with getattr(self._journal, method)(name, **options) as task:
+                await task
+
+        self._loop.run(serve)
 
     def __getattr__(self, name: str) -> Any:
         value = getattr(self._journal, name)

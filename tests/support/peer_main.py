@@ -487,8 +487,8 @@ def consume(path: str, *, provider: str) -> None:
     def intents(event: journal.Committed) -> list[journal.Intent]:
         return [journal.Intent(event.effect_key("mail"), lambda: report("sent", op_id=event.op_id))]
 
-    with journal.open(path) as j:
-        j.consume("mail", intents=intents, start="beginning")
+    with journal.open(path) as j, j.consumer("mail", intents=intents, start="beginning") as done:
+        done.result()
 
 
 class Ordered(msgspec.Struct, tag=True):

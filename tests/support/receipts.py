@@ -23,11 +23,12 @@ def hang():
     sys.stdin.read()
 
 j = journal.open(sys.argv[1], clock=lambda: time.time_ns() - {_WEEK_NANOSECONDS})
-j.consume(
+with j.consumer(
     sys.argv[2],
     start="beginning",
     intents=lambda e: [journal.Intent(e.effect_key("mail"), run=hang, idempotent=False)],
-)
+) as done:
+    done.result()
 """
 
 

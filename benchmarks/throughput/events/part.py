@@ -33,8 +33,8 @@ WORKLOADS: list[tuple[str, str, Callable[[Store, Sequence[Any]], Round]]] = [
     ("rebuild-copied", "The same without `copy=False`", partial(workloads.rebuild, copy=True)),
     ("recover", "`recover`, new events", partial(workloads.recover, settled=False)),
     ("recover", "`recover`, settled events", partial(workloads.recover, settled=True)),
-    ("consume", "`consume`, one effect per event", partial(workloads.catch_up, effects=True)),
-    ("project", "`project`", partial(workloads.catch_up, effects=False, count=workloads.PROJECTED_EVENTS)),
+    ("consume", "`consumer`, one effect per event", partial(workloads.catch_up, effects=True)),
+    ("project", "`projection`", partial(workloads.catch_up, effects=False, count=workloads.PROJECTED_EVENTS)),
     ("sql", "SQL read model, one statement per event", workloads.read_model),
 ]
 """The name for `--only`, the label and the function of each row."""

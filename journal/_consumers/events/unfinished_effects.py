@@ -4,7 +4,7 @@ An unfinished effect is *orphaned* if `intents` no longer returns it, for exampl
 Going on could then repeat it under the new key. Each kind of walk has a class:
 
     UnfinishedEffects  `recover` with a position stops at an orphan that may have happened
-    ConsumerEffects    `consume` and `recover` with a name also stop at one that the same consumer has left behind
+    ConsumerEffects    `consumer` and `recover` with a name also stop at one that the same consumer has left behind
     RetriedEffects     the same for events that are read one by one: parked and deferred ones
 """
 

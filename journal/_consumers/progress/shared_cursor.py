@@ -18,7 +18,7 @@ from journal._log.cursors import EFFECT_KINDS, RECOVER_KIND
 
 
 class SharedCursor(CursorView):
-    """One call's view of such a cursor. The stored row may be ahead of `row`. A running `consume` remains its owner."""
+    """One call's view of such a cursor. The stored row may be ahead of `row`. A running consumer remains its owner."""
 
     def create(self, position: int) -> Steps[None]:
         row = CursorRow(position, self.stream, self._ctx.now(), kind=RECOVER_KIND, start=position)

@@ -199,7 +199,7 @@ class Checkpoints:
         yield _storage.Decision(decide)
 
     def _read_own_cursor(self, store: _storage.Store) -> CursorRow | None:
-        """Read the saved cursor. A read model may take over the cursor of `project`, but only once that has stopped."""
+        """Read the saved cursor. A read model may take over a projection's cursor, but only once that has stopped."""
         row = cursors.read_row(store, self.model.name)
         self._check_name(row)
         if row is not None and row.kind != cursors.READ_MODEL_KIND and ownership.is_running(store, row):

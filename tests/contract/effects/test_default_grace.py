@@ -13,6 +13,7 @@ from journal import Accepted, Committed, EffectUnresolvedError, Intent, Journal,
 from journal._support.times import to_datetime
 from tests.contract.conftest import Facade
 from tests.support.cli import json_logger
+from tests.support.consumers import run_consumer
 from tests.support.journals import leave_open
 from tests.support.stubs import START, Clock, RecordingLogger, Stub, unused
 from tests.support.threads import BackgroundCall, wait_until
@@ -177,7 +178,7 @@ def test_consumer_wakes_when_the_period_ends_and_is_not_stuck(open_default: Open
     clock.advance(GRACE - SECOND // 100)
     hourly = Retry(stuck_after=1, initial=3600, maximum=3600)
 
-    BackgroundCall(lambda: j.consume("charges", intents=intents, start="beginning", retry=hourly))
+    BackgroundCall(lambda: run_consumer(j, "charges", intents=intents, start="beginning", retry=hourly))
     wait_until(lambda: log.named("consumer_failed") or log.named("consumer_stuck"))
     assert run.count == 1
     clock.advance(SECOND)

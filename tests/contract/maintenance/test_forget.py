@@ -19,6 +19,7 @@ from journal.errors import CompactedCursorError, EffectPrunedError, JournalError
 from journal.values import ForgottenEvents
 from tests.contract.conftest import FACADES, Facade
 from tests.contract.maintenance.forgetting import DAY, LONGER, PERIOD, catch_up, forget, why_kept
+from tests.support.consumers import run_projection
 from tests.support.incident import report_success_late
 from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain, sum_reducer
 from tests.support.operators import BY
@@ -186,7 +187,7 @@ def test_reducer_keeps_its_streams_also_from_a_handle_without_it(open_journal: O
 
 def test_read_model_keeps_events_unless_it_is_passed(j: Journal, clock: Clock) -> None:
     with pytest.raises(KeyboardInterrupt):
-        j.project("view", apply=Stub(), checkpoint=Stub(KeyboardInterrupt()))
+        run_projection(j, "view", apply=Stub(), checkpoint=Stub(KeyboardInterrupt()))
     j.save_cursor("view", add(j).position)
     clock.advance(LONGER)
 

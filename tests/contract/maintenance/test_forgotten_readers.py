@@ -11,6 +11,7 @@ import journal
 from journal import Committed, Intent, Journal, Reducer, Tag
 from journal._log import past_states
 from journal.errors import CompactedCursorError
+from tests.support.consumers import run_projection
 from tests.support.races import Races
 from tests.support.stubs import Clock, Stub, unused
 from tests.support.threads import BackgroundCall
@@ -252,7 +253,7 @@ def test_new_projection_that_needs_forgotten_events_raises_and_holds_up_nothing(
     forget()
 
     with pytest.raises(CompactedCursorError):
-        j.project("new", stream=stream, apply=Stub(), checkpoint=lambda: 0)
+        run_projection(j, "new", stream=stream, apply=Stub(), checkpoint=lambda: 0)
 
     add_handled(j)
     assert forget() == 1
@@ -270,7 +271,9 @@ def test_new_projection_that_needs_no_forgotten_event_starts(
     def apply(events: list[Committed]) -> None:
         applied.extend(event.position for event in events)
 
-    running = BackgroundCall(lambda: j.project("new", stream=stream, apply=apply, checkpoint=lambda: applied[-1]))
+    running = BackgroundCall(
+        lambda: run_projection(j, "new", stream=stream, apply=apply, checkpoint=lambda: applied[-1])
+    )
     j.wait_for_cursor("new", position)
     j.close()
     running.result()

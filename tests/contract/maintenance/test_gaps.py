@@ -14,6 +14,7 @@ import journal
 from journal import Intent, Journal, Retry
 from journal.errors import CorruptRecordError, InvalidCursorError
 from tests.support.cli import run
+from tests.support.consumers import run_consumer
 from tests.support.cursors import append, check_lost, check_valid
 from tests.support.postgres import sql
 from tests.support.stubs import Boom, RecordingLogger, raising
@@ -77,7 +78,7 @@ def test_consumer_handles_the_new_events_after_each_restore(restore: Open, path:
     for target, op_id in [(tmp_path / "first", "first"), (path, "second")]:
         with restore(target) as j:
             j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
-            consumer = BackgroundCall(partial(j.consume, "saved", intents=intents))
+            consumer = BackgroundCall(partial(run_consumer, j, "saved", intents=intents))
             j.wait_for_cursor("saved", append(j, op_id))
         consumer.result()
 
@@ -172,7 +173,7 @@ def test_gap_failure_and_transfer_survive_moving_and_reindexing(postgres_url: st
     with journal.open(source) as j:
         committed = j.append_across(transfer)
         options: dict[str, Any] = {"intents": raising(Boom("no template")), "retry": Retry(stuck_after=1, initial=3600)}
-        call = BackgroundCall(lambda: j.consume("saved", **options))
+        call = BackgroundCall(lambda: run_consumer(j, "saved", **options))
         wait_until(lambda: j.admin.status().cursors[0].is_stuck)
         log = list(j.store.log())
     call.result()

@@ -5,6 +5,7 @@ from typing import Any
 
 from journal import Committed, Intent, Journal, NotPerformed, Retry
 from journal.admin import CursorStatus
+from tests.support.consumers import run_consumer
 from tests.support.threads import BackgroundCall, wait_until
 
 BY: dict[str, Any] = {"actor": "eve", "reason": "wrong address"}
@@ -33,7 +34,7 @@ class Shop:
 
     def start(self, **options: Any) -> None:
         options = {"intents": self.intents, "start": "beginning", "retry": NO_RETRY, **options}
-        BackgroundCall(lambda: self.j.consume("orders", **options))
+        BackgroundCall(lambda: run_consumer(self.j, "orders", **options))
         wait_until(lambda: any(each.is_running for each in self.admin.status().cursors))
 
     def order(self, customer: str) -> int:

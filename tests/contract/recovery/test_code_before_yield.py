@@ -2,12 +2,14 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 import journal
 from journal import Committed, Intent, Journal
+from tests.support.consumers import run_consumer
 from tests.support.threads import BackgroundCall, BlockingStub, wait_until
 
 
@@ -19,7 +21,7 @@ def phases(j: Journal) -> dict[object, str]:
     return {effect.key: effect.phase for effect in j.effects()}
 
 
-@pytest.mark.parametrize("method", ["recover", "consume"])
+@pytest.mark.parametrize("method", ["recover", "consumer"])
 def test_waiting_generator_blocks_no_other_stream_and_has_no_open_intent(j: Journal, method: str) -> None:
     limiters = {"receipt": BlockingStub(), "survey": BlockingStub()}
 
@@ -31,7 +33,8 @@ def test_waiting_generator_blocks_no_other_stream_and_has_no_open_intent(j: Jour
 
     j.append("ann", "placed", op_id="1")
     last = j.append("bob", "placed", op_id="1")
-    call = BackgroundCall(lambda: getattr(j, method)("mail", intents=intents, start="beginning", concurrency=2))
+    run = j.recover if method == "recover" else partial(run_consumer, j)
+    call = BackgroundCall(lambda: run("mail", intents=intents, start="beginning", concurrency=2))
     bobs_mails = {"bob/receipt": "accepted", "bob/survey": "accepted"}
 
     limiters["receipt"].wait_until_entered()
@@ -44,7 +47,7 @@ def test_waiting_generator_blocks_no_other_stream_and_has_no_open_intent(j: Jour
 
     j.wait_for_cursor("mail", last.position)
     assert phases(j)["ann/survey"] == "accepted"
-    if method == "consume":
+    if method == "consumer":
         j.close()
     call.result()
 

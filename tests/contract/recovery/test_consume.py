@@ -1,4 +1,4 @@
-"""`consume` and `wait_for_cursor`."""
+"""`consumer` and `wait_for_cursor`."""
 
 import asyncio
 import contextlib
@@ -11,6 +11,7 @@ import pytest
 import journal
 from journal import Committed, Intent, Journal, Retry, errors
 from journal._consumers import loop
+from tests.support.consumers import run_consumer
 from tests.support.cursors import delete_running_cursor
 from tests.support.peer import Peer
 from tests.support.postgres import Cluster, connect, sql
@@ -28,7 +29,7 @@ def mail(send: Callable[[str], object], effect: str = "mail") -> Callable[[Commi
 
 def consume(j: Journal, send: Callable[[str], object], name: str = "mail", **options: Any) -> BackgroundCall[None]:
     options = {"intents": mail(send, name), "start": "beginning", **options}
-    call = BackgroundCall(lambda: j.consume(name, **options))
+    call = BackgroundCall(lambda: run_consumer(j, name, **options))
     j.wait_for_cursor(name, 0)
     return call
 
@@ -68,19 +69,19 @@ def test_invalid_call_raises_and_saves_no_cursor(open_journal: Open) -> None:
         j.store.compact("orders", order(j, "1"))
         for mistake, message in mistakes:
             with pytest.raises((TypeError, ValueError), match=message):
-                j.consume(**valid | mistake)
+                run_consumer(j, **valid | mistake)
         with pytest.raises(errors.CompactedCursorError):
-            j.consume(**valid)
+            run_consumer(j, **valid)
         assert [saved.name for saved in j.admin.consumers()] == ["audit"]
     with pytest.raises(errors.JournalUsageError):
-        open_journal(readonly=True).consume(**valid)
+        run_consumer(open_journal(readonly=True), **valid)
 
 
 def test_name_cannot_run_twice_in_one_process(j: Journal) -> None:
     consume(j, str, start=None)
 
     with pytest.raises(ValueError, match="already running"):
-        j.consume("mail", intents=mail(print))
+        run_consumer(j, "mail", intents=mail(print))
     j.wait_for_cursor("mail", order(j, "1"))
 
 
@@ -282,14 +283,16 @@ def test_interrupted_consumer_is_taken_over_while_its_journal_is_open(
         async with journal.open_async(path) as j:
             position = (await j.append("orders", 1, op_id="1")).position
             if interrupt is KeyboardInterrupt:
-                call = BackgroundCall(lambda: j.sync.consume("mail", intents=raising(interrupt()), start="beginning"))
+                call = BackgroundCall(
+                    lambda: run_consumer(j.sync, "mail", intents=raising(interrupt()), start="beginning")
+                )
                 assert isinstance(call.error(), interrupt)
             else:
-                task = asyncio.create_task(j.consume("mail", intents=mail(str), start="beginning"))
-                await j.wait_for_cursor("mail", position)
-                task.cancel()
-                with pytest.raises(interrupt):
-                    await task
+                async with j.consumer("mail", intents=mail(str), start="beginning") as task:
+                    await j.wait_for_cursor("mail", position)
+                    task.cancel()
+                    with pytest.raises(interrupt):
+                        await task
             await j.append("orders", 1, op_id="2")
 
             start_peer("consume").expect("sent")
@@ -347,7 +350,7 @@ def test_cursor_that_is_moved_into_unsaved_progress_is_followed(j: Journal) -> N
         move = Intent("move", run=lambda: j.save_cursor("mail", first.position), idempotent=False)
         return [move] if event.op_id == last.op_id else []
 
-    BackgroundCall(lambda: j.consume("mail", intents=intents, start="beginning"))
+    BackgroundCall(lambda: run_consumer(j, "mail", intents=intents, start="beginning"))
     j.wait_for_cursor("mail", last.position)
 
     assert seen == ["1", "2", "3", "2", "3"]

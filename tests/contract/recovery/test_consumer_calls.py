@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -10,8 +11,10 @@ import journal
 from journal import Committed, Intent, Journal, Retry
 from journal._consumers.progress.ownership import OwnedCursor
 from journal._core.requests import Callback, Steps
+from tests.support.consumers import run_consumer
+from tests.support.cursors import delete_running_cursor
 from tests.support.stubs import RecordingLogger, Stub
-from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall
+from tests.support.threads import BackgroundCall
 
 FAST = Retry(initial=0.01)
 
@@ -30,12 +33,12 @@ def test_consumer_continues_after_awaiting_a_cancelled_task(path: Path, concurre
         async with journal.open_async(path) as j:
             event = await j.append("s", 1, op_id="1")
             mail = Intent("mail", run=send, idempotent="forever", permanent=(Exception,))
-            consumer = asyncio.create_task(
-                j.consume("mail", start="beginning", intents=lambda _: [mail], retry=FAST, concurrency=concurrency)
-            )
-            await j.wait_for_cursor("mail", event.position)
-            consumer.cancel()
-            await asyncio.wait([consumer])
+            async with j.consumer(
+                "mail", start="beginning", intents=lambda _: [mail], retry=FAST, concurrency=concurrency
+            ) as consumer:
+                await j.wait_for_cursor("mail", event.position)
+                consumer.cancel()
+                await asyncio.wait([consumer])
             assert consumer.cancelled()
         assert sent == ["mail"]
 
@@ -43,7 +46,7 @@ def test_consumer_continues_after_awaiting_a_cancelled_task(path: Path, concurre
 
 
 @pytest.mark.parametrize("cancellations", [1, 2])
-@pytest.mark.parametrize("moment", ["consume", "enter", "exit"])
+@pytest.mark.parametrize("moment", ["enter", "await", "exit"])
 def test_only_a_second_cancellation_leaves_the_cleanup_behind(
     path: Path, monkeypatch: pytest.MonkeyPatch, moment: str, cancellations: int
 ) -> None:
@@ -57,10 +60,11 @@ def test_only_a_second_cancellation_leaves_the_cleanup_behind(
         has_released.set()
 
     async def serve(j: journal.AsyncJournal) -> None:
-        if moment == "consume":  # Without `start`, the consumer ends with an error.
-            await j.consume("mail", intents=lambda _: [])
-        async with j.consumer("mail", intents=lambda _: [], start="end" if moment == "exit" else None):
-            pass
+        start: Any = None if moment == "enter" else "end"  # Without `start`, the consumer ends with an error.
+        async with j.consumer("mail", intents=lambda _: [], start=start) as consumer:
+            if moment == "await":  # The consumer ends with an error again, but only after it has started.
+                await asyncio.to_thread(delete_running_cursor, j.sync, "mail")
+                await consumer
 
     async def main() -> None:
         async with journal.open_async(path) as j:
@@ -105,17 +109,7 @@ def test_closing_under_a_busy_consumer_is_not_a_failure(path: Path, monkeypatch:
         return [Intent("mail", run=list, reconcile=lambda: None)]
 
     j.append("s", 1, op_id="1")
-    j.consume("mail", intents=intents, start="beginning")
+    run_consumer(j, "mail", intents=intents, start="beginning")
 
     assert reported == []
     assert logger.named("consumer_failed") == []
-
-
-def test_task_that_starts_after_close_returns() -> None:
-    async def main() -> None:
-        j = await journal.open_async(":memory:")
-        consuming = j.consume("mail", intents=lambda _: [])
-        await j.close()
-        await asyncio.wait_for(consuming, TIMEOUT_SECONDS)
-
-    asyncio.run(main())

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from journal import Committed, Intent, Journal, NotPerformed, Settled, errors
+from tests.support.consumers import run_consumer
 from tests.support.stubs import Boom, RecordingLogger, Stub, raising
 from tests.support.threads import BackgroundCall
 
@@ -52,7 +53,7 @@ def lazily(intents: Intents) -> Intents:
 
 
 def consume(j: Journal, name: str, intents: Intents, through: int) -> None:
-    BackgroundCall(lambda: j.consume(name, intents=intents, start="beginning"))
+    BackgroundCall(lambda: run_consumer(j, name, intents=intents, start="beginning"))
     j.wait_for_cursor(name, through)
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from journal import Committed, Intent, Journal, NotPerformed, Settled
 from tests.support.stubs import Boom, LogLine, RecordingLogger, raising
-from tests.support.threads import BackgroundCall, wait_until
+from tests.support.threads import wait_until
 
 
 class Bank:
@@ -59,7 +59,7 @@ def test_refund_waits_for_its_charge_without_taking_a_worker(bank: Bank, intents
     assert bank.sent == ["bob charge", "bob refund", "ann charge", "ann refund", "ann fee"]
 
 
-@pytest.mark.parametrize("method", ["recover", "consume", "consumer"])
+@pytest.mark.parametrize("method", ["recover", "consumer"])
 def test_function_chooses_the_events_that_stay_in_order(bank: Bank, method: str) -> None:
     *_, last = bank.append("ann charge", "ann refund", "bob charge", stream="payments")
     bank.hold("ann charge", until="bob charge")
@@ -68,14 +68,9 @@ def test_function_chooses_the_events_that_stay_in_order(bank: Bank, method: str)
 
     if method == "recover":
         bank.j.recover("bank", **options)
-    elif method == "consumer":
+    else:
         with bank.j.consumer("bank", **options):
             bank.j.wait_for_cursor("bank", last)
-    else:
-        consumer = BackgroundCall(lambda: bank.j.consume("bank", **options))
-        bank.j.wait_for_cursor("bank", last)
-        bank.j.close()
-        consumer.result()
 
     assert bank.sent == ["bob charge", "ann charge", "ann refund"]
 

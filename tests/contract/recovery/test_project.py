@@ -1,8 +1,7 @@
-"""`project`: keeping a read model."""
+"""`projection`: keeping a read model."""
 
 import asyncio
-import contextlib
-import sqlite3
+import threading
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -12,6 +11,7 @@ import pytest
 import journal
 from journal import Committed, Journal, Retry
 from journal.errors import InvalidCursorError
+from tests.support.consumers import run_projection
 from tests.support.stubs import Boom, Clock, RecordingLogger, Stub
 from tests.support.threads import BackgroundCall, BlockingStub, wait_until
 
@@ -24,7 +24,7 @@ class View(list[Committed]):
 
     def start(self, j: Journal, **options: Any) -> BackgroundCall[None]:
         options = {"apply": self.extend, "checkpoint": self.checkpoint, "retry": Retry(initial=0.001), **options}
-        return BackgroundCall(lambda: j.project("view", **options))
+        return BackgroundCall(lambda: run_projection(j, "view", **options))
 
 
 def test_read_model_gets_each_event_once_despite_failures_and_can_be_rebuilt(j: Journal) -> None:
@@ -163,7 +163,7 @@ def test_apply_that_stores_no_checkpoint_is_not_repeated(open_journal: Callable[
     j.append("s", 1, op_id="1")
 
     with pytest.raises(ValueError, match="same transaction"):
-        j.project("view", apply=(apply := Stub(None)), checkpoint=lambda: 0)
+        run_projection(j, "view", apply=(apply := Stub(None)), checkpoint=lambda: 0)
 
     assert (apply.count, log.only("consumer_stuck").values["consumer"]) == (1, "view")
 
@@ -189,20 +189,24 @@ def test_checkpoint_that_a_restore_lost_fails_until_a_rebuild(
     assert view == new
 
 
-def test_functions_can_use_a_connection_of_the_calling_thread() -> None:
-    def keep_view() -> None:
-        with contextlib.closing(sqlite3.connect(":memory:")) as db:
-            j.project(
-                "view",
-                apply=lambda events: db.execute(f"PRAGMA user_version = {events[-1].position}"),
-                checkpoint=lambda: db.execute("PRAGMA user_version").fetchone()[0],
-            )
+def test_functions_run_in_one_thread() -> None:
+    """A `sqlite3` connection that one of them opens is only usable in that thread."""
+    view = View()
+    threads = set()
 
-    with journal.open(":memory:") as j:
-        call = BackgroundCall(keep_view)
-        j.wait_for_cursor("view", j.append("s", 1, op_id="1").position)
+    def apply(events: list[Committed]) -> None:
+        threads.add(threading.get_ident())
+        view.extend(events)
 
-    assert call.result() is None
+    def checkpoint() -> int:
+        threads.add(threading.get_ident())
+        return view.checkpoint()
+
+    with journal.open(":memory:") as j, j.projection("view", apply=apply, checkpoint=checkpoint):
+        for op_id in "12":
+            j.wait_for_cursor("view", j.append("s", 1, op_id=op_id).position)
+
+    assert len(threads) == 1
 
 
 @pytest.mark.parametrize("ending", ["cancel", "close"])
@@ -215,10 +219,14 @@ def test_cancelling_or_closing_waits_for_apply(path: Path, ending: str) -> None:
         await proceed.wait()
         view.extend(events)
 
+    async def serve(j: journal.AsyncJournal) -> None:
+        async with j.projection("view", apply=apply, checkpoint=view.checkpoint) as projection:
+            await projection
+
     async def main() -> None:
         async with journal.open_async(path) as j:
             event = await j.append("s", 1, op_id="1")
-            task = waiter = asyncio.create_task(j.project("view", apply=apply, checkpoint=view.checkpoint))
+            task = waiter = asyncio.create_task(serve(j))
             await entered.wait()
             if ending == "cancel":
                 task.cancel()

@@ -27,6 +27,7 @@ from journal.errors import (
     JournalClosedError,
     JournalUsageError,
 )
+from tests.support.consumers import run_consumer
 from tests.support.races import Races
 from tests.support.read_models import catch_up, rebuild, running, status, wait_for_error
 from tests.support.stubs import Clock, RecordingLogger, Stub
@@ -768,7 +769,7 @@ def test_consumer_cannot_take_the_name_of_a_read_model(j: Journal, shop: Shop) -
     rebuild(shop.model(), j)
 
     with pytest.raises(ValueError, match="belongs to a read model"):
-        j.consume("sales", intents=lambda event: [], start="end")
+        run_consumer(j, "sales", intents=lambda event: [], start="end")
 
 
 def test_cursor_of_a_projection_is_taken_over_only_once_that_has_stopped(j: Journal, shop: Shop) -> None:

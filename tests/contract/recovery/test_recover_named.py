@@ -12,6 +12,7 @@ import journal
 from journal import Committed, Intent, Journal, NotPerformed, Settled
 from journal.admin import CursorStatus
 from journal.errors import CompactedCursorError
+from tests.support.consumers import run_consumer
 from tests.support.cursors import delete_running_cursor, saved_cursors
 from tests.support.stubs import Clock, RecordingLogger, Stub
 from tests.support.threads import BackgroundCall, wait_until
@@ -226,7 +227,7 @@ def test_changing_between_number_name_and_consume_repeats_and_skips_nothing(open
     mailer.recover()
 
     server = mailer.j
-    consumer = BackgroundCall(lambda: server.consume("mails", intents=mailer.intents))
+    consumer = BackgroundCall(lambda: run_consumer(server, "mails", intents=mailer.intents))
     server.wait_for_cursor("mails", mailer.order("cy")[0])
     mailer.order("dee", "ed")
     assert mailer.recover().stopped is None

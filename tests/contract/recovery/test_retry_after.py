@@ -1,4 +1,4 @@
-"""`RetryAfter` from an intent, in `recover` and `consume`."""
+"""`RetryAfter` from an intent, in `recover` and `consumer`."""
 
 import subprocess
 import sys
@@ -15,6 +15,7 @@ import journal
 from journal import Committed, Intent, Journal, Retry, RetryAfter
 from journal._support.times import to_datetime
 from journal.testing import ManualClock
+from tests.support.consumers import run_consumer
 from tests.support.postgres import connect
 from tests.support.receipts import status_of, wait_until_stuck
 from tests.support.stubs import START, START_TIME, Boom, Stub, raising
@@ -41,7 +42,7 @@ class Mailer:
 
     def consume(self, j: Journal) -> None:
         retry = Retry(stuck_after=1, initial=0.01, maximum=0.01)
-        BackgroundCall(lambda: j.consume("receipts", intents=self.intents, start="beginning", retry=retry))
+        BackgroundCall(lambda: run_consumer(j, "receipts", intents=self.intents, start="beginning", retry=retry))
 
 
 @pytest.mark.parametrize("idempotent", [False, "forever"])

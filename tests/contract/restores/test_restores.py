@@ -14,6 +14,7 @@ import journal
 from journal import Accepted, Committed, Intent, NotPerformed, Uncertain
 from journal._effects.after_restore import logged_effects, lost_attempts
 from journal._support.times import to_datetime
+from tests.support.consumers import run_consumer
 from tests.support.restores import Placed, Shop, clear, deny, refuse
 from tests.support.threads import BackgroundCall
 
@@ -213,7 +214,7 @@ def test_new_consumer_starts_at_the_end_of_the_backup_while_the_restore_is_uncon
 
     shop.lose()
     position = shop.j.append("orders", Placed(), op_id="again").position
-    consumer = BackgroundCall(lambda: shop.j.consume("mail", intents=intents, start="end"))
+    consumer = BackgroundCall(lambda: run_consumer(shop.j, "mail", intents=intents, start="end"))
     shop.j.wait_for_cursor("mail", position)
     shop.close()
     consumer.result()

@@ -7,6 +7,7 @@ import pytest
 import journal
 from journal import EffectUnresolvedError, Intent, NotPerformed, Retry
 from journal.cli.postgres import mark_restored
+from tests.support.consumers import run_consumer
 from tests.support.operators import BY
 from tests.support.restores import Placed, Shop
 from tests.support.stubs import Stub
@@ -167,7 +168,9 @@ def test_consumer_uses_no_attempts_while_it_waits(shop: Shop) -> None:
     intents = [Intent("k", run=send, reconcile=find)]
     shop.lose()
     j, retry = shop.j, Retry(stuck_after=2, initial=0.001, maximum=0.001)
-    consumer = BackgroundCall(lambda: j.consume("mails", intents=lambda _: intents, start="beginning", retry=retry))
+    consumer = BackgroundCall(
+        lambda: run_consumer(j, "mails", intents=lambda _: intents, start="beginning", retry=retry)
+    )
     wait_until(lambda: len(failed_rounds()) > 3)
     assert (send.count, find.count) == (0, 0)
 

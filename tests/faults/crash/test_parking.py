@@ -13,6 +13,7 @@ import pytest
 import journal
 from journal import Committed, Intent, NotPerformed, Retry, errors
 from journal.admin import Admin
+from tests.support.consumers import run_consumer
 from tests.support.lines import append_line, read_lines
 from tests.support.processes import KILLED, Process, Processes, crash, send_to_parent
 from tests.support.provider import FileProvider
@@ -52,7 +53,9 @@ def serve(location: str, directory: Path, concurrency: int) -> None:
     with journal.open(location, logger=RecordingLogger()) as j:
         send_to_parent("ready")
         retry = Retry(initial=0.002, maximum=0.002)
-        j.consume("orders", intents=intents, start="beginning", concurrency=concurrency, ordered_by=None, retry=retry)
+        run_consumer(
+            j, "orders", intents=intents, start="beginning", concurrency=concurrency, ordered_by=None, retry=retry
+        )
 
 
 class Service:
@@ -148,7 +151,7 @@ def crash_at_poison(location: Path) -> None:
         return crash() if event.op_id == "poison" else []
 
     with journal.open(location) as j:
-        j.consume("orders", intents=intents)
+        run_consumer(j, "orders", intents=intents)
 
 
 def test_retry_that_kills_its_process_is_given_up(processes: Processes, tmp_path: Path) -> None:

@@ -10,6 +10,7 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal, Retry
+from tests.support.consumers import run_consumer
 from tests.support.live_payments import NAME, Payments, append, open_with
 from tests.support.processes import KILLED, Processes, crash, receive_from_parent, send_to_parent
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
@@ -39,7 +40,7 @@ def j(location: str) -> Iterator[Journal]:
 
 def consume(location: str, payments: Payments, intents: Intents = Payments.intents) -> None:
     with open_with("sync", location) as j:
-        j.consume(NAME, intents=partial(intents, payments), start="beginning", concurrency=4, retry=HOURLY)
+        run_consumer(j, NAME, intents=partial(intents, payments), start="beginning", concurrency=4, retry=HOURLY)
 
 
 def wait_for_event(j: Journal, position: int) -> None:

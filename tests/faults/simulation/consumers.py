@@ -1,4 +1,4 @@
-"""The workload for `consume` and `project`, which run beside the calls of the effects workload."""
+"""The workload for `consumer` and `projection`, which run beside the calls of the effects workload."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.faults.simulation.effects import STREAMS, EffectSimulation
 from tests.faults.simulation.processes import Call, Process, current_call
 from tests.faults.simulation.providers import Provider
 from tests.faults.simulation.scheduler import pause
-from tests.faults.simulation.simulation import Events
+from tests.faults.simulation.simulation import Events, consumer_call
 from tests.faults.simulation.tenants import ACTIONS, Tenants
 from tests.faults.simulation.waiting import CURSOR, Waiting
 from tests.support.attempts import current_entry
@@ -34,6 +34,8 @@ LATE_STREAMS: Final = (*STREAMS, "refunds", "parcels")
 LATE_EVENTS_MAX: Final = 12
 """Bounds the events that arrive during slow effects, since each of them can have a slow effect too."""
 RETRIES: Final = (Retry(initial=0.1, maximum=0.5), Retry(stuck_after=2, initial=0.5, maximum=3))
+METHODS: Final = {"consume": "consumer", "project": "projection"}
+"""The method that advances each cursor."""
 READ_ON: Final = "events started by reading on"
 """Such an event was appended after the start of an effect that the same consumer is still running."""
 RESUMED: Final = "blocked events resumed by {}"
@@ -43,7 +45,7 @@ RESTORES: Final = "restores with blocked groups"
 
 
 class ConsumerSimulation(EffectSimulation):
-    """Processes compete for two cursors. Each cursor is named after the method that advances it.
+    """Processes compete for two cursors.
 
     There are three scenarios. In "mixed", direct calls and frequent faults disturb the consumers. In "live", effects
     are slow and faults are rare, so that a consumer reads on. In "blocked", some `Tenants` fail for a long time.
@@ -150,7 +152,7 @@ class ConsumerSimulation(EffectSimulation):
         def check(_: None) -> None:
             self.check(process.is_closing, "consumer ended silently", name)
 
-        serve = methodcaller(name, name, stream=self._stream, **options)
+        serve = consumer_call(METHODS[name], name, stream=self._stream, **options)
         self.start(name, serve, check, process=process)
         self._last_calls[process, name] = self.calls[-1]
 
@@ -271,7 +273,7 @@ class ConsumerSimulation(EffectSimulation):
 
 
 class Reader:
-    """One call of `consume`, or of `recover` with the same name, with its callbacks.
+    """One call of `consumer`, or of `recover` with the same name, with its callbacks.
 
     Attributes:
         isolates: Whether a failure blocks only its own group.

@@ -341,3 +341,16 @@ class Simulation(Scheduler, abc.ABC):
                 "confirm",
                 lambda j: j.admin.confirm_restored(without_logs=True, look_up_for=0, actor="ann", reason="restored"),
             )
+
+
+def consumer_call(method: str, name: str, **options: Any) -> Callable[[Any], Any]:
+    """Return a function for `Simulation.start` that does the work of the block of `consumer` or `projection`.
+
+    Entering the block would start a real thread, which the simulation could not schedule.
+    """
+
+    def serve(j: Any) -> Any:
+        block = getattr(j, method)(name, **options)
+        return j._serve(block._call)
+
+    return serve

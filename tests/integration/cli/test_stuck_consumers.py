@@ -15,6 +15,7 @@ import journal
 from journal.contrib.prometheus import JournalCollector
 from journal.testing import ManualClock
 from tests.support.cli import printed_command, run, run_json
+from tests.support.consumers import run_consumer
 from tests.support.interpreter import Interpreter
 from tests.support.receipts import Receipts, recorded, status_of, wait_until_current, wait_until_stuck
 from tests.support.stubs import Stub
@@ -276,7 +277,7 @@ def test_effect_that_may_have_happened_is_parked_with_force(
     with ThreadPoolExecutor() as pool, journal.open(receipts.location) as j:
         j.append("orders", "gone", op_id="order")
         retry = journal.Retry(stuck_after=1, initial=600, maximum=600)
-        pool.submit(j.consume, "mail", intents=intents, start="beginning", retry=retry)
+        pool.submit(run_consumer, j, "mail", intents=intents, start="beginning", retry=retry)
         wait_until(lambda: j.admin.consumers() and status_of(j).is_stuck)
         if reason == "uncertain":
             j.admin.retry_consumer("mail", actor="ann", reason="try again")
@@ -321,7 +322,9 @@ def test_consumer_is_shown_as_resolved_once_its_rejected_result_is_replaced(tmp_
         j.append("orders", 1, op_id="1")
         fee = journal.Intent("fee", run=object, idempotent=False)
         retry = journal.Retry(initial=3_600, maximum=3_600)
-        consumer = BackgroundCall(lambda: j.consume("fees", intents=lambda _: [fee], start="beginning", retry=retry))
+        consumer = BackgroundCall(
+            lambda: run_consumer(j, "fees", intents=lambda _: [fee], start="beginning", retry=retry)
+        )
         wait_until(j.admin.consumers)
         wait_until_stuck(j, "proof-rejected")
     consumer.result()

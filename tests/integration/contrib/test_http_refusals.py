@@ -16,6 +16,7 @@ from journal import Accepted, Intent, Journal, NotPerformed, Retry, Uncertain
 from journal.contrib import http
 from journal.testing import ManualClock
 from tests.support.async_adapter import AsyncFacade
+from tests.support.consumers import run_consumer
 from tests.support.http_server import TLS, Server, serve
 from tests.support.restores import Placed, Shop
 from tests.support.stubs import Stub
@@ -295,7 +296,7 @@ def test_consumer_stays_at_a_refused_effect_until_it_is_resolved(
     event = j.append("orders", 1, op_id="a")
     retry = Retry(initial=0.01, maximum=0.01)
     with ThreadPoolExecutor() as pool, closing(j):
-        pool.submit(j.consume, "orders", intents=intents, start="beginning", on_uncertain="continue", retry=retry)
+        pool.submit(run_consumer, j, "orders", intents=intents, start="beginning", on_uncertain="continue", retry=retry)
         for _ in ("502", "404", "becomes uncertain", "stays uncertain"):
             passes.get(timeout=30)
         (record,) = j.effects()

@@ -24,6 +24,7 @@ from journal import Committed, Intent, Reducer
 from journal._runtime.handle import import_postgres
 from journal.contrib import sql
 from tests.integration.costs.calls import opened, receipt
+from tests.support.consumers import run_consumer
 from tests.support.threads import BackgroundCall, wait_until
 
 
@@ -261,9 +262,8 @@ def test_round_trips_of_a_backlog(postgres_url: str, counts: Counter[str], is_as
             follower = j.follow(after=events[2999].position)
             assert [await anext(follower) for _ in range(2000)] == events[3000:]
             assert counts.pop("trips") <= 10
-            task = asyncio.create_task(j.project("view", **view))
-            assert await asyncio.to_thread(done.wait, 60)
-        await task
+            async with j.projection("view", **view):
+                assert await asyncio.to_thread(done.wait, 60)
 
     with opened(postgres_url, is_async) as call:
         if commit_size == 1:  # Each imported event counts as a commit.
@@ -288,8 +288,8 @@ def test_round_trips_of_a_backlog(postgres_url: str, counts: Counter[str], is_as
             counts.clear()
             assert list(itertools.islice(j.follow(after=events[2999].position), 2000)) == events[3000:]
             assert counts.pop("trips") <= 10
-            BackgroundCall(lambda: j.project("view", **view))
-            assert done.wait(60)
+            with j.projection("view", **view):
+                assert done.wait(60)
     assert trips[-1] - trips[0] <= 10
     assert list(itertools.chain(*pages)) == events
     assert all(len(page) <= 256 and len(page) % commit_size == 0 for page in pages)
@@ -350,7 +350,7 @@ def test_backlog_costs_a_consumer_two_round_trips_for_each_event(postgres_url: s
     with journal.open(postgres_url) as j:
         j.append_all("orders", [(str(number), number) for number in range(events)])
         counts.clear()
-        BackgroundCall(lambda: j.consume("receipts", intents=intents, start="beginning"))
+        BackgroundCall(lambda: run_consumer(j, "receipts", intents=intents, start="beginning"))
 
         assert trips.get(timeout=60) <= 1.02 * expected_trips
 
@@ -376,7 +376,7 @@ def test_event_costs_a_live_consumer_three_round_trips(
         mock.patch.object(j._ctx, "wait", append_instead_of_waiting),
     ):
         with pytest.raises(SystemExit):
-            j.consume("receipts", intents=receipt, stream=stream)
+            run_consumer(j, "receipts", intents=receipt, stream=stream)
         assert j.recover(intents=receipt).reused == 3
 
     assert trips[1:] == [3, 3, 3]

@@ -30,14 +30,16 @@ def wait_for_turn(wait=wait_for_turn):
 
 sms.deliver = lambda key: os.kill(os.getpid(), signal.SIGKILL)
 with journal.open("disk1/bank.journal") as j:
-    j.consume("texts", intents=texts, start="beginning", concurrency=32)
+    with j.consumer("texts", intents=texts, start="beginning", concurrency=32) as done:
+        done.result()
 """
 WORKER_WITHOUT_HANDLER = """
 import journal
 from payments import JOURNAL, receipts
 
 with journal.open(JOURNAL) as j:
-    j.consume("receipts", intents=receipts, start="beginning")
+    with j.consumer("receipts", intents=receipts, start="beginning") as done:
+        done.result()
 """
 
 

@@ -11,7 +11,7 @@ import pytest
 from tests.integration.docs.pages import ROOT, write_files
 
 PROGRAM = """
-import json, queue, threading
+import json, queue
 import journal, sentry_sdk
 import tracking
 
@@ -24,8 +24,8 @@ def charges(event):
 with journal.open(":memory:") as j:
     j.append("orders", 7, op_id="7")
     retry = journal.Retry(initial=0.001)
-    threading.Thread(target=lambda: j.consume("charges", intents=charges, start="beginning", retry=retry)).start()
-    print(json.dumps(events.get(timeout=60)))
+    with j.consumer("charges", intents=charges, start="beginning", retry=retry):
+        print(json.dumps(events.get(timeout=60)))
 """
 
 

@@ -51,7 +51,8 @@ import journal
 from invoices import invoices
 
 with journal.open("shop.journal") as j:
-    j.consume("invoices", intents=invoices, start="beginning", concurrency=4)
+    with j.consumer("invoices", intents=invoices, start="beginning", concurrency=4) as done:
+        done.result()
 """
 
 

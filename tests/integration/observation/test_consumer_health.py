@@ -12,6 +12,7 @@ import journal
 from journal import Intent, Journal, NotPerformed, Retry
 from journal._consumers.progress.ownership import OwnedCursor
 from journal.admin import CursorStatus
+from tests.support.consumers import run_consumer, run_projection
 from tests.support.races import Races
 from tests.support.stubs import Boom, Clock, RecordingLogger, Stub
 from tests.support.threads import BackgroundCall, BlockingStub, wait_until
@@ -40,7 +41,7 @@ def j(request: pytest.FixtureRequest, tmp_path: Path, clock: Clock, log: Recordi
 
 
 def consume(j: Journal, intents: Any, **options: Any) -> BackgroundCall[None]:
-    return BackgroundCall(lambda: j.consume("mail", intents=intents, start="beginning", **options))
+    return BackgroundCall(lambda: run_consumer(j, "mail", intents=intents, start="beginning", **options))
 
 
 def mail(send: Any, **options: Any) -> Any:
@@ -87,7 +88,7 @@ def test_restart_on_a_long_backlog_is_healthy_until_apply_hangs(
         reasons.append(status(j).reason)
         positions.append(events[-1].position)
 
-    BackgroundCall(lambda: j.project("view", apply=apply, checkpoint=lambda: positions[-1]))
+    BackgroundCall(lambda: run_projection(j, "view", apply=apply, checkpoint=lambda: positions[-1]))
     j.wait_for_cursor("view", j.head())
 
     assert reasons == [None, None, None, None, "hung"]
@@ -101,7 +102,7 @@ def test_status_names_the_imported_event_at_which_a_read_model_fails(j: Journal,
         positions.extend([event.position for event in events if 1 / event.data])
 
     retry = Retry(stuck_after=2, initial=0.001)
-    BackgroundCall(lambda: j.project("view", apply=apply, checkpoint=lambda: positions[-1], retry=retry))
+    BackgroundCall(lambda: run_projection(j, "view", apply=apply, checkpoint=lambda: positions[-1], retry=retry))
     wait_until(lambda: j.admin.status().needs_operator)
 
     assert status(j).op_id == "order-7"
@@ -109,7 +110,7 @@ def test_status_names_the_imported_event_at_which_a_read_model_fails(j: Journal,
 
 def test_stopped_consumer_is_unattended_an_hour_after_an_import(j: Journal, clock: Clock) -> None:
     with pytest.raises(KeyboardInterrupt):
-        j.project("view", apply=Stub(), checkpoint=Stub(KeyboardInterrupt()))
+        run_projection(j, "view", apply=Stub(), checkpoint=Stub(KeyboardInterrupt()))
     clock.advance(WEEK)
     assert not status(j).is_stuck
 
@@ -124,7 +125,8 @@ def test_consumer_whose_processes_die_five_times_is_crashing(tmp_path: Path, clo
     program = f"""if True:
         import journal, os, sys
         j = journal.open(sys.argv[1], clock=lambda: {clock.now})
-        j.consume("mail", intents=lambda event: os._exit(0), start="beginning")
+        with j.consumer("mail", intents=lambda event: os._exit(0), start="beginning") as done:
+            done.result()
     """
     with journal.open(tmp_path, clock=clock) as j:
         j.append("s", 1, op_id="1")
@@ -176,7 +178,7 @@ def test_moving_or_deleting_the_cursor_of_a_consumer_is_logged(j: Journal, log: 
     position = j.append("s", 1, op_id="1").position
     for name in ("moved", "deleted"):
         with pytest.raises(KeyboardInterrupt):
-            j.consume(name, intents=Stub(KeyboardInterrupt()), start="beginning")
+            run_consumer(j, name, intents=Stub(KeyboardInterrupt()), start="beginning")
     j.save_cursor("own", 0)
 
     j.save_cursor("own", position)

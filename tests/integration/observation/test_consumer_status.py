@@ -18,6 +18,7 @@ from journal.admin import CursorStatus
 from journal.cli.app import app as cli
 from journal.contrib.prometheus import JournalCollector
 from tests.support.cli import not_found, run, run_json
+from tests.support.consumers import run_consumer, run_projection
 from tests.support.lmdb_files import flip
 from tests.support.threads import BackgroundCall, wait_until
 
@@ -112,7 +113,9 @@ def test_status_prints_the_command_that_moves_an_own_cursor_past_its_event(tmp_p
 @pytest.mark.parametrize("intents, error", [(bouncing_mail, "NotPerformed"), (lambda _: 1 / 0, "ZeroDivision")])
 def test_consumer_without_attempts_left_is_stuck(j: Journal, location: Any, intents: Any, error: str) -> None:
     j.append("orders", {}, op_id="7")
-    call = BackgroundCall(lambda: j.consume("receipts", intents=intents, start="beginning", retry=Retry(stuck_after=1)))
+    call = BackgroundCall(
+        lambda: run_consumer(j, "receipts", intents=intents, start="beginning", retry=Retry(stuck_after=1))
+    )
     wait_until(lambda: j.admin.status().needs_operator)
     assert metric(j, "journal_cursor_lag_seconds", cursor="receipts") > 0
     j.close()
@@ -134,7 +137,7 @@ def test_printed_command_resolves_the_uncertain_effect_of_a_consumer(tmp_path: P
     with journal.open(tmp_path / "the shop's") as j:
         j.append("orders", {}, op_id=HOSTILE)
         j.save_cursor(HOSTILE, 0)
-        call = BackgroundCall(lambda: j.consume(HOSTILE, **options))
+        call = BackgroundCall(lambda: run_consumer(j, HOSTILE, **options))
         wait_until(lambda: only_cursor(j).reason == "uncertain")
     call.result()
 
@@ -144,13 +147,17 @@ def test_printed_command_resolves_the_uncertain_effect_of_a_consumer(tmp_path: P
 
     with journal.open(j.path) as j:
         assert (only_cursor(j).reason, only_cursor(j).is_stuck) == ("resolved", False)
-        call = BackgroundCall(lambda: j.consume(HOSTILE, **options))
+        call = BackgroundCall(lambda: run_consumer(j, HOSTILE, **options))
         wait_until(lambda: only_cursor(j).lag_seconds == 0)
     call.result()
 
 
 def test_killed_consumer_lags_once_its_own_stream_has_an_event(j: Journal, location: Any) -> None:
-    code = "import journal, sys; journal.open(sys.argv[1]).consume('receipts', intents=lambda _: [], stream='orders')"
+    code = """
+import journal, sys
+with journal.open(sys.argv[1]).consumer("receipts", intents=lambda _: [], stream="orders") as done:
+    done.result()
+"""
     with subprocess.Popen([sys.executable, "-c", code, location]) as process:
         try:
             wait_until(lambda: j.admin.consumers() and only_cursor(j).is_running)
@@ -200,8 +207,8 @@ def test_status_names_what_each_consumer_needs_after_a_restore(tmp_path: Path, l
         lost = j.append("orders", {}, op_id="lost")
     journal.restore(tmp_path / "backup", location)
     with journal.open(location) as j:
-        consumer = BackgroundCall(lambda: j.consume("receipts", intents=bouncing_mail, start="beginning"))
-        read_model = BackgroundCall(lambda: j.project("sales", apply=print, checkpoint=lambda: lost.position))
+        consumer = BackgroundCall(lambda: run_consumer(j, "receipts", intents=bouncing_mail, start="beginning"))
+        read_model = BackgroundCall(lambda: run_projection(j, "sales", apply=print, checkpoint=lambda: lost.position))
         wait_until(lambda: [cursor.reason for cursor in j.admin.status().cursors] == ["restored", "error"])
     consumer.result()
     read_model.result()

@@ -12,6 +12,7 @@ from journal import Committed, Intent, NotPerformed, Retry, RetryAfter
 from journal._operator.reports import waiting
 from journal._support.times import to_datetime
 from journal.testing import ManualClock
+from tests.support.consumers import run_consumer
 from tests.support.stubs import raising
 from tests.support.tenants import BY, DAY, EAGER, ExpiredError, Tenants
 from tests.support.threads import BlockingStub, wait_until
@@ -149,7 +150,7 @@ def test_event_that_ends_the_process_is_named_before_an_uncertain_neighbour(tena
 
     for _ in range(4):
         with pytest.raises(SystemExit):
-            tenants.j.consume("hooks", intents=tenants.intents, concurrency=8)
+            run_consumer(tenants.j, "hooks", intents=tenants.intents, concurrency=8)
 
     status = tenants.status()
     assert (status.reason, status.op_id, status.may_have_happened) == ("crashing", "bob-1", True)
@@ -345,7 +346,8 @@ def test_deaths_without_an_effect_are_not_blamed_on_a_waiting_stream(tmp_path: P
     program = f"""if True:
         import journal, os, sys
         j = journal.open(sys.argv[1], clock=lambda: {clock()})
-        j.consume("hooks", intents=lambda event: os._exit(0), concurrency=8)
+        with j.consumer("hooks", intents=lambda event: os._exit(0), concurrency=8) as done:
+            done.result()
     """
     with journal.open(tmp_path, clock=clock) as j:
         tenants = Tenants(j)

@@ -13,6 +13,7 @@ import journal
 from tests.integration.ui.support import mounted
 from tests.support.async_adapter import Loop
 from tests.support.cli import run
+from tests.support.consumers import run_consumer, run_projection
 from tests.support.postgres import connect
 from tests.support.races import Races
 
@@ -77,9 +78,9 @@ def test_reader_leaves_events_to_the_service(
         "wait": lambda j: j._wait(0),
         "follow": lambda j: next(j.follow(after=0)) if api == "sync" else anext(j.follow(after=0)),
         "recover": lambda j: j.recover(intents=lambda _: []),
-        "consume": lambda j: j.consume("c", intents=lambda _: [], start="beginning"),
-        "project": lambda j: j.project(
-            "c", apply=lambda page: done.append(page[-1].position), checkpoint=lambda: done[-1]
+        "consume": lambda j: run_consumer(j, "c", intents=lambda _: [], start="beginning"),
+        "project": lambda j: run_projection(
+            j, "c", apply=lambda page: done.append(page[-1].position), checkpoint=lambda: done[-1]
         ),
     }[way]
     is_endless = way in ("consume", "project")

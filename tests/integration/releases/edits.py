@@ -27,6 +27,13 @@ STORE_METHODS = (
     "stats",
     "verify",
 )
+_SERVE = """\
+def serve(block, name, **options):
+    with block(name, **options) as done:
+        done.result()
+
+
+def consume("""
 
 EDITS: dict[str, list[Edit]] = {
     "v1.0.0rc7": [
@@ -36,6 +43,11 @@ EDITS: dict[str, list[Edit]] = {
     ],
     "v1.0.0rc7-all": [
         Edit("*.py", "Retry(attempts=", "Retry(stuck_after="),
+        Edit("consumers.py", "def consume(", _SERVE),
+        Edit("consumers.py", "j.consume, ", "serve, j.consumer, "),
+        Edit("consumers.py", "j.project, ", "serve, j.projection, "),
+        Edit("skips.py", "def consume(", _SERVE),
+        Edit("skips.py", "j.consume, args=[", "serve, args=[j.consumer, "),
         Edit("*.py", "j.record(", "j.get_effect("),
         Edit("*.py", ".skip_event(", ".park_event("),
         Edit("*.py", ".skipped", ".parked"),

@@ -18,6 +18,7 @@ import journal
 from journal import Intent, Journal, NotPerformed, Retry
 from journal.values import Committed
 from tests.integration.ui.support import HOSTILE, mounted
+from tests.support.consumers import run_consumer
 from tests.support.stubs import Clock
 from tests.support.threads import BackgroundCall
 
@@ -69,7 +70,7 @@ def test_operator_resolves_the_effect_that_blocks_a_consumer_and_its_lag_falls(p
     addresses = ["ann@example.org", "bob@example.org", "eve@example.org"]
     j.append_all("orders", [(f"order-{number}", address) for number, address in enumerate(addresses)])
     retry = Retry(initial=0.2, maximum=0.2)
-    consumer = BackgroundCall(lambda: j.consume("receipts", intents=intents, start="beginning", retry=retry))
+    consumer = BackgroundCall(lambda: run_consumer(j, "receipts", intents=intents, start="beginning", retry=retry))
     with mounted(j, allow_writes=True) as client:
         page.goto(str(client.base_url))
         row = page.locator(".row", has_text="receipts")

@@ -16,6 +16,7 @@ from journal.errors import CommitFailedError, CompactedCursorError, InvalidCompa
 from tests.faults.chaos.forgetting.bugs import BUGS
 from tests.faults.chaos.forgetting.evidence import Event, Evidence, Read, request_key
 from tests.faults.chaos.provider import DeclinedError
+from tests.support.consumers import run_consumer
 from tests.support.stubs import RecordingLogger
 
 ORDERS = "orders"
@@ -74,7 +75,7 @@ class Service:
         self._evidence.add_acknowledged(Event.of(event))
 
     def consume(self) -> None:
-        self._journal.consume("payments", intents=partial(self.intents, "payments"), concurrency=4, retry=RETRY)
+        run_consumer(self._journal, "payments", intents=partial(self.intents, "payments"), concurrency=4, retry=RETRY)
 
     def recover(self) -> None:
         """Send the mail, and compete with the consumer for the payments."""

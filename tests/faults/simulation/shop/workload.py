@@ -51,7 +51,7 @@ from tests.faults.simulation.shop.timers import (
     CronModel,
     TimerModel,
 )
-from tests.faults.simulation.simulation import Events, Simulation
+from tests.faults.simulation.simulation import Events, Simulation, consumer_call
 from tests.faults.simulation.tenants import SIGNED
 from tests.faults.simulation.waiting import CURSOR
 from tests.support.stubs import Boom
@@ -299,7 +299,7 @@ class ShopSimulation(Simulation):
         if self._consumers.get(process) in self.calls or CURSOR in process.journal._ctx.consumers:
             return
         options = self._consumer_options() | {"start": "beginning", "retry": self.random.choice(RETRIES)}
-        self.start("consume", methodcaller("consume", CURSOR, **options), process=process)
+        self.start("consume", consumer_call("consumer", CURSOR, **options), process=process)
         self._consumers[process] = self.calls[-1]
 
     def _recover(self) -> None:
