@@ -95,3 +95,14 @@ def test_json_has_times_in_rfc_3339(tmp_path: Path) -> None:
     times = {events["events"][0]["at"], effect["record"]["first_at"], effect["history"][0]["at"], first_entry["at"]}
     assert times == {"2023-11-14T22:13:20.123456Z"}
     assert timers["timers"][0]["at"] == "2123-10-21T22:13:20.123456Z"
+
+
+def test_owners_have_times_in_utc_whatever_the_zone_of_the_session(
+    postgres_url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PGTZ", "Asia/Tokyo")
+    with journal.open(postgres_url, create=True):
+        (owner,) = run_json("store", "owners", postgres_url)
+
+    assert owner["opened_at"].endswith("Z")
+    assert owner["last_seen_at"].endswith("Z")
