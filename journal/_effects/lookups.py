@@ -187,13 +187,13 @@ def _not_found(lookup: Lookup, denial: Exception | None) -> Steps[State | None]:
             return None  # The caller reads the failure, and raises it.
         case "uncertain":
             return (yield from _record_uncertain(lookup))
-        case "too-early":
+        case "too-early" if quiet_at is not None:  # Only a known grace period gives this action.
             return (yield from _too_early(lookup, denial, quiet_at))
         case reason:
             return (yield from lookup_outcomes.stay_open(lookup, reason, denial))
 
 
-def _too_early(lookup: Lookup, denial: Exception | None, due_at: int | None) -> Steps[State | None]:
+def _too_early(lookup: Lookup, denial: Exception | None, due_at: int) -> Steps[State | None]:
     """Leave the effect open until `due_at`, because its request may still arrive."""
     retry_at = None if due_at is None else to_due_datetime(due_at)
     return (yield from lookup_outcomes.stay_open(lookup, "too-early", denial, retry_at=retry_at))
