@@ -61,8 +61,6 @@ def recover(
             f"from_cursor must be an int or a cursor's name, not {from_cursor!r}. "
             "If it is a position, convert it with int()."
         )
-    if options.limit is not None:
-        raise ValueError("limit needs a position as from_cursor. To keep your place, use cursor() and save_cursor().")
     return _Recovery(ctx, hooks, from_cursor, options, start, seconds).catch_up(deadline)
 
 

@@ -17,7 +17,6 @@ from journal._core.validation import (
     check_choice,
     check_function,
     check_int,
-    check_limit,
     check_optional_stream,
     is_coroutine_function,
 )
@@ -58,9 +57,6 @@ def prepare_options(ctx: requests.Context, options: WalkOptions[Committed]) -> W
         elif policy not in answers:
             raise ValueError(f"{name} must be one of {', '.join(answers)} or a function, not {policy!r}")
     check_choice(options.on_orphaned, "on_orphaned", *get_args(OnOrphaned))
-    if options.progress is not None:
-        check_function(options.progress, "progress", ("cursor", "head"), ctx.is_async)
-    check_limit(options.limit)
     ordered_by = options.ordered_by
     if is_coroutine_function(ordered_by):
         raise TypeError("ordered_by must not be a coroutine function. Compute its result from the event alone.")

@@ -181,7 +181,7 @@ class EffectRounds:
             unfinished = ConsumerEffects(ctx, options.on_orphaned, cursor.name)
             source = RoundSource(ctx, self._hooks, options, unfinished, cursor=cursor, fence=fence)
         start = yield from source.seek(after, through)
-        settled = yield from Walker(source, start, with_cursor(options, cursor), always_reports=True).walk()
+        settled = yield from Walker(source, start, with_cursor(options, cursor), reports_progress=True).walk()
         result = yield from source.finish(settled, next_parked)
         for name in OUTCOMES:
             self._counts[name] += getattr(settled, name)
@@ -228,7 +228,7 @@ class EffectRounds:
 
     def _attempt(self, position: int, due: ActionRow) -> Steps[tuple[bool, Stop | None]]:
         """Run one event. Return whether all its effects have settled without a permanent failure, and any stop."""
-        options = replace(self._options, stream=due.stream, progress=None)
+        options = replace(self._options, stream=due.stream)
         try:
             settled, walk = yield from self._walk(position - 1, position, options, is_retry=True)
         except RoundAbortedError:

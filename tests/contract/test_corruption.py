@@ -380,9 +380,8 @@ def test_recovery_settles_operations_before_corrupt_one(corrupt_at_11: Journal, 
     def intents(committed: Any) -> list[Intent]:
         return [Intent(committed.effect_key("e"), lambda: ran.append(committed.position))]
 
-    assert corrupt_at_11.recover(limit=5, intents=intents, concurrency=concurrency) == 5
     with pytest.raises(CorruptRecordError) as caught:
-        corrupt_at_11.recover(5, intents=intents, concurrency=concurrency)
+        corrupt_at_11.recover(intents=intents, concurrency=concurrency)
 
     assert caught.value.position == 11
     assert sorted(ran) == list(range(1, 11))

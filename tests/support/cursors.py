@@ -2,6 +2,7 @@
 
 import itertools
 from collections.abc import Callable
+from functools import partial
 from unittest import mock
 
 import pytest
@@ -11,6 +12,7 @@ from journal._consumers.progress import ownership
 from journal._log.cursors import read_cursors
 from journal.errors import InvalidCursorError
 from tests.support.async_adapter import blocking
+from tests.support.stubs import unused
 
 
 def append(j: Journal, op_id: str) -> int:
@@ -56,13 +58,16 @@ def check_lost(j: Journal, cursor: int, *, backup_head: int, unread: list[str]) 
 
 
 def _check_recovery(j: Journal, cursor: int, unread: list[str]) -> None:
-    seen = []
+    """Recover one event at a time, so that each cursor on the way is checked too."""
+    seen: list[str] = []
 
-    def intents(committed: Committed) -> list[Intent]:
+    def intents(count: int, committed: Committed) -> list[Intent]:
+        if len(seen) == count:
+            return [Intent("stop here", unused(), idempotent=False)]
         seen.append(committed.op_id)
         return []
 
     for count in range(1, len(unread) + 1):
         assert j._wait(cursor) > cursor
-        cursor = j.recover(cursor, intents=intents, limit=1)
+        cursor = j.recover(cursor, intents=partial(intents, count), on_unresolved="skip")
         assert seen == unread[:count]

@@ -79,7 +79,7 @@ class FakeSource:
     def log_dropped(self, effect: FakeEffect) -> Steps[None]:
         yield from ()
 
-    def report(self, cursor: int, *, is_last: bool) -> Steps[None]:
+    def report(self, cursor: int) -> Steps[None]:
         return done(None)
 
 

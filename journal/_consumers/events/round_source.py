@@ -70,18 +70,16 @@ class RoundSource(CursorSource):
         if isinstance(last, ConsumerEffect):
             self._cursor.save_with_success(last.progress, work.committed.position)
 
-    def report(self, cursor: int, *, is_last: bool) -> requests.Steps[None]:
-        if not is_last:  # The consumer takes the last cursor from the result of the walk.
-            yield from self._cursor.note_progress(cursor)
-        yield from super().report(cursor, is_last=is_last)
+    def report(self, cursor: int) -> requests.Steps[None]:
+        return self._cursor.note_progress(cursor)
 
-    def _read_pages(self, cursor: int, through: int, limit: int) -> Iterator[list[Committed]]:
+    def _read_pages(self, cursor: int, through: int) -> Iterator[list[Committed]]:
         read_through = min(self._cursor.row.read_through or 0, through)
         if cursor < read_through:
             yield from self._read_deferred(cursor, read_through)
             cursor = read_through
             self._scan = Scan(self._ctx.store, self._options.stream, cursor, through=through)
-        yield from super()._read_pages(cursor, through, limit)
+        yield from super()._read_pages(cursor, through)
 
     def _read_deferred(self, after: int, through: int) -> Iterator[list[Committed]]:
         """Yield each event as a page of its own, so that one that cannot be decoded raises only in its turn."""

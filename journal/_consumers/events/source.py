@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import math
 import sys
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Final
 
 from journal import _storage, errors
 from journal._consumers.events import conditions, declarations
@@ -16,7 +14,6 @@ from journal._consumers.events.unfinished_effects import UnfinishedEffects, keys
 from journal._consumers.progress import failures
 from journal._consumers.progress.positions import WalkPositions, next_cursor
 from journal._core import requests
-from journal._core.validation import check_limit
 from journal._effects.calls import Progress, new_call
 from journal._effects.options import options_of
 from journal._format import records
@@ -27,13 +24,10 @@ from journal._log.restores import last_restore, surviving_cursor
 from journal._log.streams import check_cursor, cursor_reads, read_floor
 from journal._support.redaction import error_text
 from journal._timers import polling
-from journal.values import Committed, Cursor
+from journal.values import Committed
 from recovery import Execute, Intent, Settled, Stop
 from recovery.intents import MASKED_TEXT
 from recovery.source import WalkOptions, Work
-
-_PROGRESS_SECONDS: Final = 0.1
-"""The shortest time between two calls of `progress`."""
 
 
 class JournalSource:
@@ -76,7 +70,6 @@ class JournalSource:
         self.last_read = 0
         self._read_through = 0
         self._restore: records.RestoredRow | None = None
-        self._reported_at = -math.inf
 
     def seek(self, from_cursor: int, through: int = sys.maxsize) -> requests.Steps[int]:
         """Choose the events to walk, up to `through` or the present head. Return the cursor before the first."""
@@ -88,11 +81,10 @@ class JournalSource:
     ) -> requests.Steps[int]:
         ctx = self._ctx
         stream = self._options.stream
-        limit = check_limit(self._options.limit)
         size = 2 if through == cursor + 1 else None  # A retry needs one event, and the next one to end its scan.
 
         # One round trip fetches what the usual walk needs. `reader` then answers those reads from memory.
-        first_read = reading.Scan(ctx.store, stream, max(cursor, 0), size=size).next_read(limit)
+        first_read = reading.Scan(ctx.store, stream, max(cursor, 0), size=size).next_read(_storage.PAGE_RECORDS)
         waiting = partial(outbox.first_page, start=ctx.outbox_start)
         reads: list[Callable[[_storage.Reader], object]] = [waiting, *cursor_reads(stream), first_read]
         reads += self._unfinished.first_reads()
@@ -126,7 +118,7 @@ class JournalSource:
         self._unfinished_keys = None
         self._reader = reader
         self._scan = reading.Scan(reader, stream, cursor, through=through, size=size)
-        self._pages = self._read_pages(cursor, through, limit)
+        self._pages = self._read_pages(cursor, through)
         yield from requests.Read(lambda _: check_cursor(reader, stream, cursor, self.head))
         return cursor
 
@@ -179,11 +171,10 @@ class JournalSource:
             work_items.append(work)
         return work_items
 
-    def _read_pages(self, cursor: int, through: int, limit: int) -> Iterator[list[Committed]]:
+    def _read_pages(self, cursor: int, through: int) -> Iterator[list[Committed]]:
         """Yield the events. Only a pass that reaches its end shows that no event follows the last one."""
-        yield from reading.unless_lost(self._ctx.store, self._scan.pages(self._hooks.schema, limit), cursor)
-        if self._options.limit is None:
-            self._read_through = through
+        yield from reading.unless_lost(self._ctx.store, self._scan.pages(self._hooks.schema, sys.maxsize), cursor)
+        self._read_through = through
 
     def prepare(self, item: Intent | Execute, work: ConsumerWork) -> ConsumerItem:
         committed = work.committed
@@ -250,13 +241,9 @@ class JournalSource:
         if isinstance(effect, ConsumerEffect):  # Only an identical command is dropped.
             yield from declarations.log_dropped(effect.progress.call)
 
-    def report(self, cursor: int, *, is_last: bool) -> requests.Steps[None]:
-        now = self._ctx.monotonic()
-        is_due = is_last or now - self._reported_at >= _PROGRESS_SECONDS
-        if is_due and self._options.progress is not None:
-            self._reported_at = now
-            head = yield from requests.Read(reading.head)
-            yield requests.Callback(self._options.progress, (Cursor(cursor), head))
+    def report(self, cursor: int) -> requests.Steps[None]:
+        """Do nothing, because the caller keeps the cursor."""
+        yield from ()
 
 
 def _raise_unless_lost(position: int, reader: _storage.Reader) -> None:

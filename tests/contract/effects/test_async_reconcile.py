@@ -279,13 +279,12 @@ def test_all_callbacks_can_be_sync_or_async(path: Path, style: str) -> None:
                 intents=styled(style, intents),
                 on_unresolved=make_callback("on_unresolved", "retry"),
                 on_uncertain=make_callback("on_uncertain", "continue"),
-                progress=make_callback("progress", None),
             )
             assert (settled, settled.stopped, settled.ran, settled.uncertain) == (1, None, 1, 1)
 
     run_async(main())
 
-    assert seen == {"run", "reconcile", "body", "intents", "on_unresolved", "on_uncertain", "retry_failed", "progress"}
+    assert seen == {"run", "reconcile", "body", "intents", "on_unresolved", "on_uncertain", "retry_failed"}
 
 
 def test_sync_api_rejects_coroutine_functions(path: Path) -> None:

@@ -399,11 +399,11 @@ def test_recovery_after_confirmation_looks_up_effects_of_earlier_operations(
     restored_journal.admin.confirm_restored(without_logs=True, look_up_for=0, actor="ann", reason="restored")
     restored_journal.close()
     restored_journal = open_journal(destination)
-    append(restored_journal, "new")
 
-    early = restored_journal.recover(intents=intents, limit=3, concurrency=concurrency)
+    early = restored_journal.recover(intents=intents, concurrency=concurrency)
     assert early.ran == 0
     assert "may still arrive" in str(early.stopped)
+    append(restored_journal, "new")
     provider.deliver("appended again")  # The request of the lost process arrives late.
     clock.advance(30 * 10**9)
     settled = restored_journal.recover(intents=intents, concurrency=concurrency)

@@ -1,6 +1,5 @@
 """Tests for `recover` with a concurrency of 1."""
 
-import time
 from collections.abc import Callable, Iterable
 from typing import Any
 
@@ -725,7 +724,7 @@ def test_skip_stops_before_the_operation(j: Journal, phase: str, mode: str) -> N
     assert (called.count, j.head()) == (0, head)
 
 
-@pytest.mark.parametrize("source", ["on_unresolved", "on_uncertain", "progress"])
+@pytest.mark.parametrize("source", ["on_unresolved", "on_uncertain"])
 def test_callback_exception_leaves_no_unfinished_effect(j: Journal, source: str) -> None:
     append(j, "a", "b", "c")
     accept(j, ("k", "a"))
@@ -743,10 +742,10 @@ def test_callback_exception_leaves_no_unfinished_effect(j: Journal, source: str)
 
 
 @pytest.mark.parametrize("error", [Boom("no"), KeyboardInterrupt(), GeneratorExit()], ids=repr)
-@pytest.mark.parametrize("source", ["intents", "on_unresolved", "progress"])
+@pytest.mark.parametrize("source", ["intents", "on_unresolved"])
 def test_callback_base_exception_leaves_no_open_intent(j: Journal, source: str, error: BaseException) -> None:
     append(j, "a", "b", "c")
-    invoked = {"intents": Stub("", "", error), "on_unresolved": Stub("", "", error), "progress": Stub(error)}[source]
+    invoked = Stub("", "", error)
 
     def intents(c: Committed) -> list[Intent]:
         if source == "intents":
@@ -759,7 +758,7 @@ def test_callback_base_exception_leaves_no_open_intent(j: Journal, source: str, 
         return "retry"
 
     try:
-        j.recover(0, intents=intents, on_unresolved=policy, progress=invoked if source == "progress" else None)
+        j.recover(0, intents=intents, on_unresolved=policy)
     except BaseException as raised:
         # Recovery may defer the exception until earlier effects have settled.
         assert raised is error
@@ -837,71 +836,14 @@ def test_constant_policy_is_validated_eagerly(j: Journal, options: dict[str, Any
     assert j.head() == 1
 
 
-@pytest.mark.parametrize("options", [{"concurrency": 0}, {"concurrency": -1}, {"limit": 0}, {"limit": -1}], ids=repr)
-def test_concurrency_or_limit_below_one_is_rejected(j: Journal, options: dict[str, Any]) -> None:
+@pytest.mark.parametrize("concurrency", [0, -1])
+def test_concurrency_below_one_is_rejected(j: Journal, concurrency: int) -> None:
     append(j, "a")
 
     with pytest.raises(ValueError):
-        j.recover(0, intents=unused(), **options)
+        j.recover(0, intents=unused(), concurrency=concurrency)
 
     assert j.head() == 1
-
-
-# limit and progress
-
-
-def test_limit_bounds_number_of_operations(j: Journal) -> None:
-    append(j, "a", "b", "c")
-    first = j.recover(0, intents=intent_per_operation(Stub(1)), limit=2)
-    rest = j.recover(first, intents=intent_per_operation(Stub(1)), limit=2)
-
-    assert (first, first.stopped, first.ran) == (2, None, 2)
-    assert (rest, rest.stopped, rest.ran) == (3, None, 1)
-
-
-def test_no_intent_is_recorded_past_limit(j: Journal) -> None:
-    append(j, "a", "b")
-
-    j.recover(0, intents=intent_per_operation(Stub(1)), limit=1)
-
-    assert j.get_effect(("k", "b")) is None
-
-
-def test_progress_is_monotonic_and_ends_at_result(j: Journal) -> None:
-    append(j, *range(20))
-    reported: list[tuple[int, int]] = []
-
-    settled = j.recover(
-        0, intents=intent_per_operation(Stub(1)), progress=lambda cursor, head: reported.append((cursor, head))
-    )
-
-    assert reported[-1][0] == settled == 20
-    assert [cursor for cursor, _ in reported] == sorted(cursor for cursor, _ in reported)
-    assert all(cursor <= head for cursor, head in reported)
-
-
-def test_progress_is_reported_when_recovery_stops(j: Journal) -> None:
-    append(j, "a", "b")
-    reported: list[int] = []
-
-    j.recover(
-        0,
-        intents=intent_per_operation(Stub("m", Boom("no")), unused()),
-        progress=lambda cursor, _: reported.append(cursor),
-    )
-
-    assert reported[-1] == 1
-
-
-@pytest.mark.slow
-def test_progress_is_rate_limited(j: Journal) -> None:
-    j.append_all("s", [(str(index), index) for index in range(5_000)])
-    reported = Stub(None)
-    started = time.monotonic()
-
-    j.recover(0, intents=lambda _: [], progress=reported)
-
-    assert 1 <= reported.count <= (time.monotonic() - started) * 10 + 2
 
 
 # No user code between a run's return and the commit of its outcome
@@ -941,12 +883,10 @@ def test_outcome_is_recorded_before_next_callback(j: Journal) -> None:
         check("policy")
         return "retry"
 
-    settled = j.recover(
-        0, intents=intents, on_unresolved=policy, on_uncertain=policy, progress=lambda *_: check("progress")
-    )
+    settled = j.recover(0, intents=intents, on_unresolved=policy, on_uncertain=policy)
 
     assert (settled, settled.stopped, settled.ran) == (6, None, 18)
-    assert set(seen) == {"run", "intents", "iterable", "policy", "progress"}
+    assert set(seen) == {"run", "intents", "iterable", "policy"}
 
 
 @pytest.mark.parametrize("policy", ["constant", "callable"])

@@ -16,6 +16,7 @@ from tests.support.consumers import run_consumer
 from tests.support.cursors import delete_running_cursor, saved_cursors
 from tests.support.stubs import Clock, RecordingLogger, Stub
 from tests.support.threads import BackgroundCall, wait_until
+from tests.support.walks import after_each_event
 
 Open = Callable[..., Journal]
 BY: dict[str, Any] = {"actor": "eve", "reason": "wrong address"}
@@ -51,7 +52,8 @@ class Mailer:
     def recover_around(self, action: Callable[[], object]) -> Settled:
         """Recover, and call `action` after the first event."""
         actions = [action]
-        return self.recover(progress=lambda *_: actions and actions.pop()())
+        with after_each_event(lambda _: actions and actions.pop()()):
+            return self.recover()
 
     def park_order(self, customer: str) -> int:
         (position,) = self.order(customer)
@@ -160,17 +162,6 @@ def test_call_inside_its_own_effect_stops_there_and_is_not_stuck(path: Path, clo
 
         assert seen == [("in_flight", False)]
         assert (mailer.sent, mailer.status().reason) == (["ann", "bob"], None)
-
-
-def test_next_call_continues_after_progress_has_raised(mailer: Mailer) -> None:
-    ann, _ = mailer.order("ann", "bob")
-
-    with pytest.raises(BrokenPipeError):
-        mailer.recover(progress=Stub(BrokenPipeError()))
-
-    assert (mailer.status().cursor, mailer.status().reason) == (ann, "error")
-    mailer.recover()
-    assert (mailer.sent, mailer.status().reason) == (["ann", "bob"], None)
 
 
 def test_move_during_a_call_restarts_it_from_there(mailer: Mailer) -> None:
@@ -318,7 +309,6 @@ def test_invalid_call_runs_and_saves_nothing(mailer: Mailer) -> None:
         "convert it with int": partial(mailer.recover, "12\n"),
         "belongs to all streams": partial(mailer.recover, stream="ann"),
         "belongs to stream 'ann'": partial(mailer.recover, "only ann"),
-        "limit needs a position": partial(mailer.recover, limit=1),
         "start='end' needs a saved cursor": partial(mailer.recover, 0, start="end"),
         "max_sleep=1 needs a saved cursor": partial(mailer.recover, 0, max_sleep=1),
         "max_sleep must be finite": partial(mailer.recover, max_sleep=-1),

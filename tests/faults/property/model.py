@@ -559,10 +559,9 @@ class Model:
         stream: str | None,
         on_unresolved: Callable[[Key], str],
         on_uncertain: Callable[[Key], str],
-        limit: int | None,
     ) -> RecoveryResult:
         recovery = RecoveryResult(cursor)
-        for operation in self.read(stream, cursor, limit):
+        for operation in self.read(stream, cursor):
             own_intents = [] if operation.position in self.imported else intents(operation)
             keys = {intent.key for intent in own_intents}
             for record in self.unfinished():

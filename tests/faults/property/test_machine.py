@@ -526,7 +526,6 @@ class JournalMachine(RuleBasedStateMachine):
         seed=seeds,
         number=positions,
         stream=st.sampled_from([None, None, *STREAMS]),
-        limit=st.one_of(st.none(), st.integers(1, 4)),
         constant=st.sampled_from([None, "retry", "retry", "retry", "skip"]),
         on_uncertain=st.sampled_from(["continue", "continue", "stop"]),
     )
@@ -536,7 +535,6 @@ class JournalMachine(RuleBasedStateMachine):
         seed: int,
         number: int,
         stream: str | None,
-        limit: int | None,
         constant: Any,
         on_uncertain: Any,
     ) -> None:
@@ -558,7 +556,6 @@ class JournalMachine(RuleBasedStateMachine):
                     stream=stream,
                     on_unresolved=constant or (lambda intent, _: policy(intent.key)),
                     on_uncertain=on_uncertain,
-                    limit=limit,
                 )
             )
             return int(real[0])
@@ -573,7 +570,6 @@ class JournalMachine(RuleBasedStateMachine):
                     stream=stream,
                     on_unresolved=policy,
                     on_uncertain=lambda _: on_uncertain,
-                    limit=limit,
                 )
             )
             return expected[0].cursor
@@ -590,7 +586,7 @@ class JournalMachine(RuleBasedStateMachine):
     @rule(seed=seeds, on_uncertain=st.sampled_from(["continue", "continue", "stop"]))
     def recover_everything(self, seed: int, on_uncertain: str) -> None:
         """Recover as a service does at startup."""
-        self.recover(seed=seed, number=1, stream=None, limit=None, constant="retry", on_uncertain=on_uncertain)
+        self.recover(seed=seed, number=1, stream=None, constant="retry", on_uncertain=on_uncertain)
 
     @rule(
         name=st.sampled_from(["c", "d"]),
@@ -666,7 +662,6 @@ class JournalMachine(RuleBasedStateMachine):
                 stream=None,
                 on_unresolved=lambda _: "retry",
                 on_uncertain=lambda _: "continue",
-                limit=None,
             ),
             "recover",
             self.model.floor(),

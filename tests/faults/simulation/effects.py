@@ -127,7 +127,7 @@ class EffectSimulation(Simulation):
     def _recover(self) -> None:
         choose = self.random.choice
         after = choose(self.audit.positions) if self.chance(0.3) else 0
-        recovery = Recovery(self, after, stream=choose((None, None, choose(STREAMS))), limit=choose((None, None, 2)))
+        recovery = Recovery(self, after, stream=choose((None, None, choose(STREAMS))))
         if self.chance(0.5):
             recovery.options |= {"on_unresolved": recovery.on_unresolved, "on_uncertain": recovery.on_uncertain}
         self.start("recover", recovery.run, recovery.check, (Boom,))
@@ -184,7 +184,7 @@ class Recovery:
 
     def run(self, j: Any) -> Any:
         """Call `recover`."""
-        return j.recover(self._after, intents=self._intents, progress=lambda *_: self._sim.may_raise(), **self.options)
+        return j.recover(self._after, intents=self._intents, **self.options)
 
     def check(self, settled: Settled) -> None:
         """Check that all effects through the cursor are done, and that a stop is at the next event."""

@@ -473,14 +473,13 @@ def test_duplicate_on_the_second_restart_is_detected() -> None:
 def test_scenario_may_spread_its_work_over_restarts() -> None:
     provider = FakeProvider(deduplicates=True)
 
-    def intents(committed: journal.Committed) -> list[Intent]:
-        return [Intent(committed.op_id, run=lambda: provider.deliver(committed.op_id))]
-
     def scenario(path: str) -> None:
         with journal.open(path) as j:
             for number in range(3):
                 j.append("orders", number, op_id=str(number))
-            j.save_cursor("done", j.recover(j.cursor("done"), intents=intents, limit=1))
+            for event in j.read(after=j.cursor("done"), limit=1):
+                j.run_effect(event.op_id, partial(provider.deliver, event.op_id))
+                j.save_cursor("done", event.position)
 
     crash_points(scenario, provider, points_max=2).check()
 
@@ -786,12 +785,9 @@ def test_saving_a_cursor_counts_as_progress() -> None:
         with journal.open(path) as j:
             if not j.head():
                 j.append_all("orders", [("1", {}), ("2", {})])
-            settled = j.recover(
-                j.cursor("mails"),
-                intents=lambda committed: [Intent(committed.op_id, run=partial(provider.deliver, committed.op_id))],
-                limit=1,
-            )
-            j.save_cursor("mails", settled)
+            for event in j.read(after=j.cursor("mails"), limit=1):
+                j.run_effect(event.op_id, partial(provider.deliver, event.op_id))
+                j.save_cursor("mails", event.position)
 
     crash_points(scenario, provider).check()
 

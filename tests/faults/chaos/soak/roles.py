@@ -260,7 +260,7 @@ def recover(site: SoakSite, name: str, rng: random.Random) -> None:
                     before,
                     intents=site.intents,
                     on_uncertain="continue",
-                    limit=rng.randrange(1, 500),
+                    timeout=rng.uniform(0.01, 2),
                     concurrency=rng.choice([1, 4]),
                 )
                 if settled > before:

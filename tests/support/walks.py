@@ -1,0 +1,22 @@
+"""Lets a test act between two events of a `recover`, where none of the application's functions is running."""
+
+import contextlib
+from collections.abc import Callable, Iterator
+from typing import Any
+from unittest import mock
+
+from journal._core.requests import Callback, Steps
+from recovery.walker import Walker
+
+
+@contextlib.contextmanager
+def after_each_event(action: Callable[[int], object]) -> Iterator[None]:
+    """Call `action` with the position of each event that has ended, before the walk continues or saves its result."""
+    end = Walker._end
+
+    def end_and_act(walker: Any, work: Any) -> Steps[None]:
+        yield from end(walker, work)
+        yield Callback(action, (work.committed.position,))
+
+    with mock.patch.object(Walker, "_end", end_and_act):
+        yield
