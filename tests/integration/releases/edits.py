@@ -54,7 +54,8 @@ EDITS: dict[str, list[Edit]] = {
         Edit("*.py", "skipped=", "position="),
         # The saved reports have the action's old name.
         Edit("*.py", "each.action", 'each.action.replace("park", "skip")'),
-        Edit("service.py", "reader.wait(0)", "reader.drain()"),
+        # The program needs an automatic drain, which holds the entries that it can't check. `drain` would store them.
+        Edit("service.py", "reader.wait(0)", "reader.recover(reader.head(), intents=lambda event: [])"),
         Edit("service.py", '"1").at\n', '"1").at_ns\n'),
         Edit("events.py", "settled_before=clock.now", "older_than=datetime.timedelta(microseconds=1)"),
         Edit("events.py", "import journal.admin", "import datetime"),
