@@ -217,7 +217,7 @@ def _one_consumer(load: Load, directory: Path, send: Send) -> Iterator[Append]:
 
 @contextmanager
 def _consumer_for_each_tenant(load: Load, directory: Path, send: Send) -> Iterator[Append]:
-    """Isolate the tenants as version 1.0.0rc5 had to. A consumer with one worker still runs the same way."""
+    """Isolate the tenants without `concurrency`, at the cost of a thread for each of them."""
     retry = journal.Retry(initial=load.retry_seconds, factor=1, jitter=False)
     with measure.info_lines(directory / "log"), ExitStack() as consumers, journal.open(directory / "journal") as j:
         for tenant in range(load.tenants):

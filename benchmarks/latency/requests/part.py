@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from statistics import median
@@ -72,9 +71,6 @@ def run(options: measure.Options) -> None:
     cases = {name: case for name, case in CASES.items() if options.selects(name)}
     if not cases and not options.selects("apart"):
         return
-    if options.baseline and not (options.baseline / "journal" / "contrib" / "_read_models").exists():
-        print("\nSkipped the baseline, because this part needs `sql.ReadModel`, which is new in 1.0.0rc7.")
-        options = replace(options, baseline=None)
     with _started(options) as runners:
         if cases:
             _together(options, runners, cases)

@@ -14,6 +14,7 @@ from collections import defaultdict
 from collections.abc import Callable, Generator
 from contextlib import closing
 from functools import partial
+from typing import Any
 
 import journal
 
@@ -100,12 +101,13 @@ def _commits(j: journal.Journal, events: int, workers: int, effect_seconds: floa
     """Yield the commits of one event at a time, with its append. Events that overlap would share some by chance."""
     with j.consumer("bank", intents=partial(_intents, _Bank(effect_seconds).send), concurrency=workers):
         for sample in itertools.count():
-            before = j.store.stats().commits
+            store: Any = getattr(j, "store", j)  # In 1.0.0rc7, `stats` is a method of the journal.
+            before = store.stats().commits
             for number in range(events):
                 event = j.append(f"order-{sample}-{number}", 1, op_id="charge")
                 j.wait_for_cursor("bank", event.position, timeout=TIMEOUT_SECONDS)
             time.sleep(1 / LIVE_PER_SECOND)  # The last commit is counted after it has become visible.
-            yield (j.store.stats().commits - before) / events
+            yield (store.stats().commits - before) / events
 
 
 def _live(j: journal.Journal, events: int, workers: int, effect_seconds: float) -> Samples:

@@ -59,10 +59,9 @@ def measured_version(path: Path) -> str:
 
 def test_figures_are_attributed_to_the_version_that_was_measured() -> None:
     results = (ROOT / "benchmarks/results").rglob("*.md")
-    current = [path for path in results if "-rc" not in path.name]  # Older results are named after their version.
     introduction, _, sections = read(PAGE).partition("\n#")
 
-    for path in current:
+    for path in results:
         name = path.relative_to(ROOT).as_posix()
         version = measured_version(path)
         # Unless the introduction names this version, a paragraph has to name it together with the file.
