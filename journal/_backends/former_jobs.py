@@ -17,7 +17,7 @@ from journal.errors import CorruptRecordError, UnsupportedFormatError
 FOUND: Final = "one that was used by App, which this version no longer has"
 _ADVICE: Final = (
     "effect-journal 1.0.0rc6 still runs it. To move to this version, finish its jobs there, and copy its events "
-    "to a new journal with `import_events`"
+    "to a new journal with `j.store.import_events`"
 )
 
 

@@ -24,7 +24,7 @@ class BlockingApi:
     notebook, for example, runs all of its code on an event loop.
     """
 
-    def __init__(self, handle: Handle, *, refuses_event_loop: bool) -> None:
+    def __init__(self, handle: Handle, *, refuses_event_loop: bool = False) -> None:
         if not isinstance(handle, Handle):
             raise TypeError(
                 f"you can't create a {type(self).__name__} object yourself. "

@@ -137,7 +137,9 @@ def _copy_idle_file(path: str, file: BinaryIO) -> None:
         if (paths.identity_of(path), paths.read_metas(path)) == before:
             require_valid_pages(file.name)
             return
-    raise JournalBusyError(os.path.dirname(path), None, "it is being written to", "close it, or call backup() instead")
+    raise JournalBusyError(
+        os.path.dirname(path), None, "it is being written to", "close it, or call j.store.backup() instead"
+    )
 
 
 def _check_target(target: str) -> None:

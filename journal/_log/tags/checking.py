@@ -23,7 +23,7 @@ from journal._storage import Reader, pack_u64
 from journal.errors import CorruptRecordError, InvalidOperationError
 from journal.values import Committed, Finding
 
-_REPAIR: Final = "give the tag a new name, or call reindex() on a local journal"
+_REPAIR: Final = "give the tag a new name, or call j.store.reindex() on a local journal"
 
 
 def check_tags(hooks: Hooks) -> Steps[list[Finding]]:

@@ -32,7 +32,7 @@ _ADVICE: Final = {
     lost_work.EVENT: "Resubmit each missing event's request through your service, oldest first, with its original ID "
     "and content. If a consumer wrote the event, it will write it again by itself. Wait for that before you resubmit "
     "the stream's later requests.",
-    lost_work.TIMER_EVENT: "To repeat a timer event, call Admin.fire_timer() with its stream and op_id in your "
+    lost_work.TIMER_EVENT: "To repeat a timer event, call j.admin.fire_timer() with its stream and op_id in your "
     "service's code.",
     lost_work.TIMER_COMMAND: "A timer command changed the stream's timers without appending to it. Repeat that call of "
     "execute(), schedule() or cancel_timers() with its original key or op_id, and the same arguments.",

@@ -28,7 +28,7 @@ _FAILURES: Final = {
         (
             "These timers were refused, and aren't retried because their streams have changed since. Each one blocks "
             "the later timers of its stream until you cancel it. If its event should still be appended, call "
-            "Admin.fire_timer() from your service's code instead."
+            "j.admin.fire_timer() from your service's code instead."
         ),
     ),
     "unreadable": (
@@ -90,7 +90,8 @@ def _late_problem(status: Status, earliest: Timer) -> TimerProblem:
         advice = "Timers don't fire until you confirm the restore."
     else:
         advice = (
-            "Check that your service is running a consumer or a projection, or calls recover() or fire_timers(). "
+            "Check that your service is running a consumer or a projection, or calls recover() or "
+            "j.admin.fire_timers(). "
             "If you have removed a reducer, validate or authorize from it, call drain(replace_checks=True) there once."
         )
     return TimerProblem("late", f"Timers are late (by {lateness})", advice, [earliest], None)
