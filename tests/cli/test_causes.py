@@ -103,7 +103,7 @@ def test_failed_idempotent_effect_is_not_uncertain_while_a_consumer_repeats_it()
         status = j.admin.status()
         assert (status.uncertain, status.cursors[0].reason) == (0, "failed")
 
-        j.admin.move_cursor("receipts", None, actor="ann", reason="retired")
+        j.admin.move_cursor("receipts", None, actor="ann", reason="retired", force=True)
         assert j.admin.status().uncertain == 1
 
 

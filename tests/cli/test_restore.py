@@ -165,7 +165,7 @@ def test_replayed_resolution_needs_at_if_its_retry_has_paid(live: Journal) -> No
     with journal.open("copy", grace=0) as j:
         j.admin.confirm_restored(logs=[LOG], actor="ann", reason="restored")
         j.admin.move_cursor(
-            "payouts", None, actor="ann", reason="retired"
+            "payouts", None, actor="ann", reason="retired", force=True
         )  # Otherwise the effect waits for its consumer, and isn't part of any group.
         (effect,) = j.admin.attention()
         assert j.admin.resolve_all([effect.record.position], journal.NotPerformed("checked"), **SIGNED).changed == 0

@@ -3,13 +3,12 @@
 import itertools
 from collections.abc import Callable
 from functools import partial
-from unittest import mock
 
 import pytest
 
 from journal import Committed, Intent, Journal
-from journal._consumers.progress import ownership
-from journal._log.cursors import read_cursors
+from journal._log.cursors import cursor_key, read_cursors
+from journal._storage import Write
 from journal.errors import InvalidCursorError
 from tests.support.async_adapter import blocking
 from tests.support.stubs import unused
@@ -26,8 +25,7 @@ def saved_cursors(j: Journal) -> list[tuple[str, int, str | None]]:
 
 def delete_running_cursor(j: Journal, name: str) -> None:
     """Delete the cursor of a running consumer, as `move_cursor` does if it takes the consumer's process for dead."""
-    with mock.patch.object(ownership, "is_running", return_value=False):
-        blocking(j).admin.move_cursor(name, None, actor="ann", reason="retired", force=True)
+    blocking(j)._run(write for write in [Write(rows=[(cursor_key(name), None)])])
 
 
 def check_valid(j: Journal, cursor: int, *, unread: list[str]) -> None:

@@ -251,7 +251,7 @@ def test_history_has_every_event_in_order(j: Journal, clock: Clock) -> None:
     assert {(e.key, e.guarantee) for e in events} == {("k", "at_most_once")}
     assert (events[-1].via, events[-1].proof) == ("run", "m-1")
     assert events[4].via == "reconcile"
-    assert (events[5].via, events[5].reason) == ("resolve", "asked")
+    assert (events[5].via, events[5].reason) == ("resolve", "asked (by ann)")
 
 
 def test_history_excludes_other_keys_and_steps(j: Journal) -> None:

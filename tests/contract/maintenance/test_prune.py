@@ -43,7 +43,7 @@ def test_old_effects_are_pruned_and_cannot_run_again(j: Journal, clock: Clock) -
     clock.advance(DAY)
     accept(j, "young")
 
-    assert j.store.prune_effects(older_than=timedelta(0)) == len(KEYS)
+    assert j.store.prune_effects(older_than=timedelta(days=1)) == len(KEYS)
 
     assert [record.key for record in j.effects()] == ["young"]
     for key in KEYS:

@@ -50,7 +50,7 @@ def test_resolve_records_outcome_and_reason(j: Journal, clock: Clock, phase: str
         head + 1,
         START_TIME + timedelta(microseconds=9),
     )
-    assert (event.phase, event.via, event.reason) == (outcome, "resolve", "looked at their console")
+    assert (event.phase, event.via, event.reason) == (outcome, "resolve", "looked at their console (by ann)")
     assert (event.position, event.at) == (head + 1, START_TIME + timedelta(microseconds=9))
     assert j.head() == head + 1
 
@@ -120,7 +120,7 @@ def test_second_resolve_at_same_position_conflicts(j: Journal) -> None:
     with pytest.raises(EffectConflictError):
         j.admin.resolve("k", Accepted("m", "resolve"), expected_position=seen, actor="ann", reason="second")
 
-    assert j.store.history("k")[-1].reason == "first"
+    assert j.store.history("k")[-1].reason == "first (by ann)"
 
 
 def test_resolving_unknown_key_raises(j: Journal) -> None:

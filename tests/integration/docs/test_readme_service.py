@@ -14,6 +14,7 @@ from journal.testing import FakeProvider
 from tests.integration.docs.pages import ROOT, edit, write_files
 from tests.integration.docs.processes import WAIT_SECONDS, serve
 from tests.support import cli
+from tests.support.cursors import delete_running_cursor
 
 README = ROOT / "README.md"
 ORDER_FROM_THE_SERVER = """
@@ -71,7 +72,7 @@ def test_server_ends_with_its_consumer() -> None:
 
     with journal.open("shop.journal") as j, serve("web:api") as (server, client):
         assert client.get("/docs").is_success
-        j.admin.move_cursor("payments", None, actor="ann", reason="retired")
+        delete_running_cursor(j, "payments")
 
         assert server.wait(WAIT_SECONDS) == -signal.SIGTERM
 

@@ -27,6 +27,7 @@ from tests.integration.docs.pages import (
 )
 from tests.integration.docs.processes import WAIT_SECONDS, serve
 from tests.support import cli
+from tests.support.cursors import delete_running_cursor
 from tests.support.threads import wait_until
 
 PAGE = ROOT / "docs/start/server.md"
@@ -171,7 +172,7 @@ def test_server_ends_if_its_consumer_raises() -> None:
 
     with journal.open("disk1/shop.journal") as j, serve("server:api") as (server, client):
         client.put("/orders/5/items/1?cents=500")
-        j.admin.move_cursor("payments", None, actor="ann", reason="retired")
+        delete_running_cursor(j, "payments")
         assert server.wait(WAIT_SECONDS) == -signal.SIGTERM
 
     assert "consumer_ended" in read("shop.log")

@@ -17,6 +17,7 @@ from journal.testing import FakeProvider
 from tests.integration.docs.listings import extend, listings, terminate_during_delivery
 from tests.integration.docs.pages import edit
 from tests.integration.docs.processes import WAIT_SECONDS, python
+from tests.support.cursors import delete_running_cursor
 from tests.support.platforms import needs_signals
 from tests.support.threads import wait_until
 
@@ -117,7 +118,7 @@ def test_worker_whose_consumer_has_ended_is_replaced() -> None:
 
     with journal.open(JOURNAL) as j, gunicorn() as client:
         only_worker = client.get("/pid").text
-        j.admin.move_cursor("payments", None, actor="ann", reason="retired")
+        delete_running_cursor(j, "payments")
         wait_until(lambda: client.get("/pid").text != only_worker, is_expensive=True)
         client.put("/orders/7")
 

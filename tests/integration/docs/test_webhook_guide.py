@@ -24,6 +24,7 @@ from journal.testing import ManualClock
 from tests.integration.docs.pages import ROOT, edit, read_blocks, run_commands, write_files
 from tests.integration.docs.processes import WAIT_SECONDS, python
 from tests.support import cli
+from tests.support.cursors import delete_running_cursor
 from tests.support.threads import wait_until
 
 PAGE = ROOT / "docs/guides/webhooks.md"
@@ -177,7 +178,7 @@ def test_endless_answer_is_retried_and_does_not_hold_up_the_shutdown(endpoints: 
 def test_sender_exits_if_a_consumer_ends(endpoints: Endpoints) -> None:
     with python("sender.py") as sender, journal.open(JOURNAL) as j:
         wait_until(lambda: endpoints.accepted)
-        j.admin.move_cursor("deliver", None, actor="ann", reason="retired")
+        delete_running_cursor(j, "deliver")
 
         assert sender.wait(WAIT_SECONDS) == 1
     assert "consumer_ended" in read_log()

@@ -105,7 +105,7 @@ def test_effect_is_listed_at_once_if_its_consumer_will_not_look_it_up(j: Journal
     if ending == "parked":
         j.admin.park_event("shop", stopped.position, force=True, **BY)
     elif ending == "deleted":
-        j.admin.move_cursor("shop", None, actor="ann", reason="retired")
+        j.admin.move_cursor("shop", None, actor="ann", reason="retired", force=True)
     else:
         j.recover("shop", intents=lambda _: [])
 
