@@ -15,7 +15,6 @@ from journal._core.validation import check_int, check_optional_stream
 from journal._format.records import CursorRow
 from journal._log.streams import check_cursor, check_not_compacted, cursor_reads
 from journal._support.sizes import STREAM_BYTES_MAX
-from journal._support.times import to_datetime
 from journal.errors import CorruptRecordError
 from journal.values import Cursor
 from recovery import Settled
@@ -31,12 +30,11 @@ READ_MODEL_KINDS: Final = ("project", READ_MODEL_KIND)
 
 
 class SavedCursor(msgspec.Struct, frozen=True):
-    """A named cursor. `stream` is `None` if it reads all streams, and `at` is when it last changed."""
+    """A named cursor. `stream` is `None` if it reads all streams."""
 
     name: str
     cursor: Cursor
     stream: str | None
-    at: int
 
 
 def save_cursor(ctx: Context, name: str, cursor: int, stream: str | None) -> Steps[None]:
@@ -151,4 +149,4 @@ def cursor_key(name: str) -> bytes:
 def read_cursors(reader: _storage.Reader) -> list[SavedCursor]:
     """Read all saved cursors, sorted by name."""
     rows = [(row.key[1:], _storage.decode_row(row, CursorRow)) for row in _storage.scan_all(reader, _storage.CURSORS)]
-    return [SavedCursor(name.decode(), Cursor(row.cursor), row.stream, to_datetime(row.at)) for name, row in rows]
+    return [SavedCursor(name.decode(), Cursor(row.cursor), row.stream) for name, row in rows]

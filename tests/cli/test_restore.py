@@ -164,9 +164,8 @@ def test_replayed_resolution_needs_at_if_its_retry_has_paid(live: Journal) -> No
     attempt_payout(live)
     with journal.open("copy", grace=0) as j:
         j.admin.confirm_restored(logs=[LOG], actor="ann", reason="restored")
-        j.admin.move_cursor(
-            "payouts", None, actor="ann", reason="retired", force=True
-        )  # Otherwise the effect waits for its consumer, and isn't part of any group.
+        # Otherwise the effect waits for its consumer, and isn't part of any group.
+        j.admin.move_cursor("payouts", None, actor="ann", reason="retired", force=True)
         (effect,) = j.admin.attention()
         assert j.admin.resolve_all([effect.record.position], journal.NotPerformed("checked"), **SIGNED).changed == 0
     denial = ("--not-performed", "--reason", "checked")

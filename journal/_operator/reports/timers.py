@@ -91,8 +91,8 @@ def _late_problem(status: Status, earliest: Timer) -> TimerProblem:
     else:
         advice = (
             "Check that your service is running a consumer or a projection, or calls recover() or "
-            "j.admin.fire_timers(). "
-            "If you have removed a reducer, validate or authorize from it, call drain(replace_checks=True) there once."
+            "j.admin.fire_timers(). If you have removed a reducer, validate or authorize from it, "
+            "call drain(replace_checks=True) there once."
         )
     return TimerProblem("late", f"Timers are late (by {lateness})", advice, [earliest], None)
 
