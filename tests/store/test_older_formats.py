@@ -147,7 +147,7 @@ def test_cursor_whose_failure_has_no_delay_field_continues(shop: Shop) -> None:
     handled = shop.j.append("orders", Placed(), op_id="handled")
     shop.j.append("orders", Placed(), op_id="failed")
     failure = [1, False, "KeyError: 'address'", None, None]
-    cursor = [handled.position, None, shop.clock.now, 0, failure, "recover", 0, 0, False, 0, 0, False]
+    cursor = [handled.position, None, shop.clock(), 0, failure, "recover", 0, 0, False, 0, 0, False]
     rows.commit(shop.j, rows=[(CURSORS + b"mailer", msgspec.msgpack.encode(cursor))])
 
     def intents(event: journal.Committed[Any]) -> list[journal.Intent]:
@@ -162,7 +162,7 @@ def test_restore_without_the_field_for_pass_logged_counts_as_confirmed(shop: Sho
     shop.lose()
     restore = shop.j.admin.restored()
     assert restore is not None
-    confirmed = ["ab" * 16, restore.head, shop.clock.now, shop.clock.now, int(shop.j.head()), 0, 0, False]
+    confirmed = ["ab" * 16, restore.head, shop.clock(), shop.clock(), int(shop.j.head()), 0, 0, False]
     rows.commit(shop.j, rows=[(RESTORED_KEY, msgspec.msgpack.encode(confirmed))])
 
     assert shop.j.admin.status().restore is None
