@@ -340,6 +340,7 @@ class Simulation(Scheduler, abc.ABC):
             self.start(
                 "confirm",
                 lambda j: j.admin.confirm_restored(without_logs=True, look_up_for=0, actor="ann", reason="restored"),
+                is_sync=True,
             )
 
 
