@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
@@ -13,7 +12,6 @@ import journal
 from tests.integration.ui.support import mounted
 from tests.support.async_adapter import Loop
 from tests.support.cli import run
-from tests.support.consumers import run_consumer, run_projection
 from tests.support.postgres import connect
 from tests.support.races import Races
 
@@ -68,7 +66,7 @@ def test_event_that_validate_refuses_is_not_admitted_by_another_handle(
         assert list(script.read()) == []
 
 
-@pytest.mark.parametrize("way", ["wait", "follow", "recover", "consume", "project"])
+@pytest.mark.parametrize("way", ["wait", "follow", "recover", "consumer", "projection"])
 @pytest.mark.parametrize("api", ["sync", "async"])
 def test_reader_leaves_events_to_the_service(
     open_service: OpenService, postgres_url: str, postgres_server: str, way: str, api: str
@@ -78,31 +76,33 @@ def test_reader_leaves_events_to_the_service(
         "wait": lambda j: j._wait(0),
         "follow": lambda j: next(j.follow(after=0)) if api == "sync" else anext(j.follow(after=0)),
         "recover": lambda j: j.recover(intents=lambda _: []),
-        "consume": lambda j: run_consumer(j, "c", intents=lambda _: [], start="beginning"),
-        "project": lambda j: run_projection(
-            j, "c", apply=lambda page: done.append(page[-1].position), checkpoint=lambda: done[-1]
+        "consumer": lambda j: j.consumer("c", intents=lambda _: [], start="beginning"),
+        "projection": lambda j: j.projection(
+            "c", apply=lambda page: done.append(page[-1].position), checkpoint=lambda: done[-1]
         ),
     }[way]
-    is_endless = way in ("consume", "project")
+    is_block = way in ("consumer", "projection")
     with open_service(authorize=no_debt) as service:
         position = service.append("ann", 0, op_id="0").position
         enqueue(service, postgres_server, 1, -9, 2)
 
     async def read_async() -> None:
         async with journal.open_async(postgres_url) as j:
-            task = asyncio.ensure_future(read(j))
-            await (j.wait_for_cursor("c", position, timeout=30) if is_endless else task)
-        await task
+            if is_block:
+                async with read(j):
+                    await j.wait_for_cursor("c", position, timeout=30)
+            else:
+                await read(j)
 
     if api == "async":
         asyncio.run(read_async())
     else:
-        with ThreadPoolExecutor() as pool, journal.open(postgres_url) as reader:
-            future = pool.submit(read, reader)
-            if is_endless:
-                reader.wait_for_cursor("c", position, timeout=30)
-                reader.close()
-            future.result()
+        with journal.open(postgres_url) as reader:
+            if is_block:
+                with read(reader):
+                    reader.wait_for_cursor("c", position, timeout=30)
+            else:
+                read(reader)
 
     with journal.open(postgres_url) as reader:
         assert reader.admin.status().unchecked == 3
