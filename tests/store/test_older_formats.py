@@ -122,9 +122,9 @@ def test_submission_record_is_verified_and_copied(new_journal_location: Callable
         rows.commit(j, records=[SubmissionRecord("orders", 1, "1", at=0)])
         j.append("orders", "pen", op_id="2")
 
-        j.backup(tmp_path / "backup")
+        j.store.backup(tmp_path / "backup")
 
-        assert list(j.verify()) == list(journal.verify(tmp_path / "backup")) == []
+        assert list(j.store.verify()) == list(journal.verify(tmp_path / "backup")) == []
         assert [event.data for event in j.read()] == ["book", "pen"]
 
 

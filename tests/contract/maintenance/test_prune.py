@@ -1,6 +1,7 @@
 """Tests for `prune_effects`."""
 
 import threading
+import time
 from collections.abc import Callable, Iterator
 from datetime import timedelta
 from functools import partial
@@ -474,9 +475,11 @@ def test_effects_run_once_while_processes_prune(j: Journal, clock: Clock, start_
 
     waiting = BackgroundCall(wait_for_peers)
     while not ended.is_set():
+        clock.now = time.time_ns()  # The peers use the real clock.
         pruned += j.store.prune_effects(older_than=timedelta(0))
         assert list(j.store.verify()) == []
     reports = waiting.result()
+    clock.now = time.time_ns()
     pruned += j.store.prune_effects(older_than=timedelta(0)) + sum(report["pruned"] for report in reports)
 
     # For each key, one peer ran the effect and the other found it accepted or pruned.

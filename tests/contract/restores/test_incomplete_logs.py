@@ -1,6 +1,5 @@
 """The first confirmation of a restore, with logs that lack lines."""
 
-import asyncio
 import itertools
 from pathlib import Path
 from typing import Any
@@ -43,16 +42,13 @@ def test_max_missing_limits_only_the_first_confirmation(shop: Shop) -> None:
     monday, tuesday, wednesday = lose_three_days(shop)
     shop.close()
 
-    async def confirm() -> None:
-        async with journal.open_async(shop.location) as j:
-            with pytest.raises(ValueError, match="max_missing must be at least 0"):
-                await j.admin.confirm_restored(max_missing=-1, actor="ann", reason="restored")
-            with pytest.raises(ValueError, match="max_missing=2"):
-                await j.admin.confirm_restored(logs=[monday, wednesday], max_missing=1, actor="ann", reason="restored")
-            await j.admin.confirm_restored(logs=[monday, wednesday], max_missing=2, actor="ann", reason="restored")
-            await j.admin.confirm_restored(logs=[tuesday], actor="ann", reason="restored")
-
-    asyncio.run(confirm())
+    with journal.open(shop.location) as j:
+        with pytest.raises(ValueError, match="max_missing must be at least 0"):
+            j.admin.confirm_restored(max_missing=-1, actor="ann", reason="restored")
+        with pytest.raises(ValueError, match="max_missing=2"):
+            j.admin.confirm_restored(logs=[monday, wednesday], max_missing=1, actor="ann", reason="restored")
+        j.admin.confirm_restored(logs=[monday, wednesday], max_missing=2, actor="ann", reason="restored")
+        j.admin.confirm_restored(logs=[tuesday], actor="ann", reason="restored")
     with journal.open(shop.location) as j:
         assert j.admin.status().lost_effects == 3
 

@@ -240,7 +240,7 @@ def test_logged_effects_of_a_consumer_and_a_direct_call_are_not_repeated(shop: S
 def test_async_journal_confirms_with_logs(shop: Shop) -> None:
     async def confirm() -> None:
         async with journal.open_async(shop.location, clock=shop.clock) as j:
-            await j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
+            await asyncio.to_thread(j.admin.confirm_restored, logs=shop.logs, actor="ann", reason="restored")
 
     shop.lose(lambda: shop.j.effect("k", run=shop.send))
     shop.close()

@@ -186,7 +186,8 @@ def test_moving_or_deleting_the_cursor_of_a_consumer_is_logged(j: Journal, log: 
     j.admin.move_cursor("deleted", None, actor="ann", reason="retired")
 
     moves = [(line.values["consumer"], line.values.get("cursor")) for line in log.named("consumer_moved")]
-    assert moves == [("moved", position), ("deleted", None)]
+    assert moves == [("moved", position)]
+    assert log.only("cursor_action").values["action"] == "delete"
 
 
 def test_erasure_clears_an_error_that_quotes_another_stream(j: Journal, log: RecordingLogger) -> None:

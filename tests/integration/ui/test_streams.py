@@ -232,7 +232,7 @@ def test_reads_do_not_grow_with_streams_or_events(j: Journal, monkeypatch: pytes
             for path in ("", "consumers", "streams?prefix=user", "stream?name=orders", "stream?name=orders&id=7"):
                 client.get(path).raise_for_status()
             totals.append(reads.copy())
-            j.admin.move_cursor("receipts", None, actor="ann", reason="retired")
+            j.save_cursor("receipts", j.head())  # Otherwise the next round could not reset its streams.
     assert totals[0] == totals[1]
     assert totals[0]["rows"] > 100
 
