@@ -61,7 +61,7 @@ def test_incident_with_four_causes_is_cleared_by_the_printed_commands(tmp_path: 
     assert "resolved 20 effects" in run(*resend, "--error", "401").stdout
     for order in DECLINED:
         shown = run("show", shop.location, f'["{order}",1,"{order}","charge"]').stdout
-        assert run(*printed_command(shown, "park")).exit_code == 0
+        assert run(*printed_command(shown, "dismiss")).exit_code == 0
     shop.assert_cleared()
 
 

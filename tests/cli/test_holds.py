@@ -188,6 +188,7 @@ def test_status_prints_the_release_for_a_stream_that_has_refused_a_consumer(
 
     assert ("even those of other streams" in section) == (concurrency == 1)
     assert "journal park" not in section
+    assert "journal dismiss" not in section
     assert run(*printed_command(section, "store release")).exit_code == 0
     assert run_json("status", "copy")[0]["held_streams"] == 0
 
