@@ -227,12 +227,13 @@ def test_reads_do_not_grow_with_streams_or_events(j: Journal, monkeypatch: pytes
                 j.store.reset(f"user-{number}")
             # More records follow than a stream's page searches for effects with business keys.
             j.append_all("views", [(f"{numbers[0]}-{view}", view) for view in range(11_000)])
-            j.save_cursor("receipts", 0)
+            cursor = f"receipts-{numbers[0]}"  # A reused name would add the action of its deletion to the reads.
+            j.save_cursor(cursor, 0)
             reads.clear()
             for path in ("", "consumers", "streams?prefix=user", "stream?name=orders", "stream?name=orders&id=7"):
                 client.get(path).raise_for_status()
             totals.append(reads.copy())
-            j.save_cursor("receipts", j.head())  # Otherwise the next round could not reset its streams.
+            j.admin.move_cursor(cursor, None, actor="ann", reason="retired")
     assert totals[0] == totals[1]
     assert totals[0]["rows"] > 100
 
