@@ -205,7 +205,11 @@ def test_opening_unconfirmed_copy_for_writing_logs_warning(
     open_journal(destination, logger=confirmed).close()
 
     info = [(line.level, line.event, line.values.get("head")) for line in written.lines]
-    assert info == [("warning", "journal_restored", 1), ("info", "journal_confirmed", 1)]
+    assert info == [
+        ("warning", "journal_restored", 1),
+        ("info", "journal_confirmed", 1),
+        ("info", "operator_action", None),
+    ]
     assert read.lines == confirmed.lines == []
 
 
