@@ -80,8 +80,8 @@ def deleted_or_renamed_methods(j: Journal, async_j: AsyncJournal) -> None:
 def admin_is_no_longer_constructed(j: Journal, async_j: AsyncJournal) -> None:
     assert_type(j.admin, Admin)
     assert_type(async_j.admin, Admin)
-    Admin(j)  # type: ignore[arg-type, call-arg]
-    Admin(async_j.sync)  # type: ignore[arg-type, call-arg]
+    Admin(j)  # type: ignore[arg-type]
+    Admin(async_j.sync)  # type: ignore[arg-type]
 
 
 def renamed_in_admin(admin: Admin) -> None:
