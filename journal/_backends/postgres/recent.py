@@ -50,7 +50,7 @@ _APPENDED_RECORDS: Final = (OperationRecord, StepRecord, StoredEffectEvent)
 Send = Callable[[list[Query]], list[Any]]
 
 
-class Moment(msgspec.Struct, frozen=True):
+class SentAt(msgspec.Struct, frozen=True):
     """When a request was sent, by `time.monotonic`, and how often the copy had been invalidated by then."""
 
     at: float = -math.inf
@@ -88,9 +88,9 @@ class RecentReads:
         rows = self._copy.rows
         return {query_for_key(key): pack_rows([rows[key]]) for key in rows if key.startswith(CURSORS)}
 
-    def now(self) -> Moment:
+    def now(self) -> SentAt:
         """Return the moment of a request that is about to be sent."""
-        return Moment(time.monotonic(), self._invalidations)
+        return SentAt(time.monotonic(), self._invalidations)
 
     def invalidate(self) -> None:
         """Stop using the copy, and any that is built from a request which has already been sent."""
@@ -101,7 +101,7 @@ class RecentReads:
         if position > self._copy.head:
             self.invalidate()
 
-    def note_commit(self, witness: Witness, sent: Moment, reply: Reply, receipts: Sequence[Receipt]) -> None:
+    def note_commit(self, witness: Witness, sent: SentAt, reply: Reply, receipts: Sequence[Receipt]) -> None:
         """Apply the successful writes of a batch that was sent with `witness`."""
         old = self._copy
         if not old.keys:  # No consumer has run.
@@ -145,7 +145,7 @@ class RecentReads:
         return results[len(other_queries) :]
 
 
-class _Event(msgspec.Struct, frozen=True):
+class _CopiedEvent(msgspec.Struct, frozen=True):
     """An event as the server returns it. `stream` is `None` if the event was read, and not written by this handle."""
 
     position: int
@@ -168,14 +168,14 @@ class _Copy(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     version: Version = (-1, -1)
-    sent: Moment = Moment()
+    sent: SentAt = SentAt()
     head: int = 0
     is_current: bool = False
     keys: tuple[bytes, ...] = ()
     scans: tuple[Query, ...] = ()
     ranges: tuple[KeyRange, ...] = ()
     rows: dict[bytes, bytes] = {}
-    events: tuple[_Event, ...] = ()
+    events: tuple[_CopiedEvent, ...] = ()
     events_after: int = 0
     epochs: Sequence[PackedRow] = ()
 
@@ -238,7 +238,7 @@ class _Copy(msgspec.Struct, frozen=True, kw_only=True):
         reaches_head = len(rows) < query.limit
         if not reaches_head or query.position >= self.events_after:
             return self
-        events = tuple(_Event(row[1], row) for row in rows)
+        events = tuple(_CopiedEvent(row[1], row) for row in rows)
         return replace(self, events=events, events_after=query.position, epochs=epochs)
 
     def with_writes(self, receipts: Sequence[Receipt]) -> _Copy:
@@ -321,7 +321,7 @@ def _row_after(receipt: Receipt, key: bytes, record_count: int | None, value: by
     return pack_row(key, position, checksum=crc32(body), body=body)
 
 
-def _events_of(receipt: Receipt) -> Iterable[tuple[int, _Event | None]]:
+def _events_of(receipt: Receipt) -> Iterable[tuple[int, _CopiedEvent | None]]:
     """Yield the position of each event in a write, with the event, or with `None` if the copy can't keep it."""
     sequences = iter(receipt.sequences)
     for position, record in enumerate(receipt.write.records, receipt.position):
@@ -331,7 +331,7 @@ def _events_of(receipt: Receipt) -> Iterable[tuple[int, _Event | None]]:
         stream = record.stream.encode()
         row = (b"", position, None, next(sequences), crc32(body), body)
         can_keep = len(body) <= _BYTES_MAX and _has_no_epoch_row(receipt.write, stream)
-        yield position, _Event(position, row, stream) if can_keep else None
+        yield position, _CopiedEvent(position, row, stream) if can_keep else None
 
 
 def _has_no_epoch_row(write: Write, stream: bytes) -> bool:

@@ -117,7 +117,7 @@ def test_attempt_of_a_dead_owner_ends_when_found_or_at_its_deadline(
     for _ in range(2):
         clock.advance(20 * SECOND)
         error = unresolved(j.effect, "k", run=unused(), reconcile=Stub(None))
-    assert error.retry_at == START_TIME + timedelta(seconds=ended + 60)
+        assert error.retry_at == START_TIME + timedelta(seconds=ended + 60)
 
     assert [event.reason for event in j.store.history("k")] == [None, "owner-dead"]
 
