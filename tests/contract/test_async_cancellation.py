@@ -225,7 +225,6 @@ CALLS: dict[str, Callable[[AsyncJournal], Coroutine[Any, Any, Any]]] = {
     "clear_effect": lambda a: a.clear_effect("open", reason="r"),
     "recover": lambda a: a.recover(intents=lambda c: [Intent("new", run=unused())]),
     "save_cursor": lambda a: a.save_cursor("c", 1),
-    "wait": lambda a: a._wait(3),
 }
 
 

@@ -96,7 +96,6 @@ def test_methods_raise_after_close(path: Path) -> None:
             lambda: a.step("k", unused()),
             lambda: a.get_effect("k"),
             lambda: a.recover(intents=unused()),
-            lambda: a._wait(0),
             lambda: asyncio.to_thread(a.store.stats),
             lambda: asyncio.to_thread(a.store.verify),
             lambda: asyncio.to_thread(a.admin.status),

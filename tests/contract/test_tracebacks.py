@@ -40,7 +40,7 @@ def test_mistake_in_a_block_shows_only_the_frames_of_the_block() -> None:
     with journal.open(":memory:") as j, pytest.raises(ValueError) as raised, j.consumer("", intents=unused()):
         pass
 
-    assert functions(raised.value, "journal", "recovery") == ["__enter__", "_run", "_serve"]
+    assert functions(raised.value, "journal", "recovery") == ["__enter__", "_run", "check_name"]
 
 
 def test_exception_keeps_the_frames_of_the_application(j: Journal) -> None:

@@ -112,6 +112,10 @@ class LoopJournal:
 
         self._loop.run(serve)
 
+    def _wait(self, after: int, timeout: float | None = None) -> int:
+        """Wait for a record on the blocking journal, because only the command line needs this method."""
+        return self._journal.sync._wait(after, timeout)
+
     def __getattr__(self, name: str) -> Any:
         value = getattr(self._journal, name)
         return self._method(value) if callable(value) else value
