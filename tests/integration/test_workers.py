@@ -42,3 +42,30 @@ def test_signal_ends_the_wait_and_the_position_is_saved(tmp_path: Path, signal_n
     with journal.open(tmp_path) as j:
         assert j.result("mail") == "sent"
         assert j.cursor("mail") >= event.position
+
+
+DYING_WORKER = """
+import signal, sys
+import journal
+
+class OutOfOrder(BaseException):
+    pass
+
+def intents(event):
+    raise OutOfOrder
+
+signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+with journal.open(":memory:") as j, j.consumer("mail", intents=intents, start="beginning") as done:
+    j.append("orders", 1, op_id="1")
+    done.result()
+"""
+
+
+@pytest.mark.slow
+def test_worker_that_exits_on_sigterm_fails_with_the_error_of_its_consumer() -> None:
+    command = [sys.executable, "-c", DYING_WORKER]
+
+    worker = subprocess.run(command, check=False, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
+
+    assert worker.returncode == 1
+    assert worker.stderr.splitlines()[-1] == "OutOfOrder"
