@@ -27,7 +27,7 @@ class BlockingApi:
     def __init__(self, handle: Handle, *, refuses_event_loop: bool = False) -> None:
         if not isinstance(handle, Handle):
             raise TypeError(
-                f"you can't create a {type(self).__name__} object yourself. "
+                f"you can't call {type(self).__name__}() yourself. "
                 "Open a journal with j = journal.open(path), and use j.admin or j.store."
             )
         self._handle = handle
@@ -40,8 +40,8 @@ class BlockingApi:
         if asyncio._get_running_loop() is None:  # noqa: SLF001 - exported by asyncio; avoids an exception per call
             return
         raise RuntimeError(
-            "this call would block this thread's event loop. Await the AsyncJournal method if there is one, "
-            "or else use asyncio.to_thread. If the call returns an iterator, loop over it in that thread too."
+            "this call would block this thread's event loop. Run it with asyncio.to_thread, or await the "
+            "AsyncJournal's own method if it has one. If the call returns an iterator, loop over it in that thread too."
         )
 
     def _checked(self, *, is_write: bool = False) -> Handle:
