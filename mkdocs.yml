@@ -83,18 +83,18 @@ nav:
       - start/recover.md
       - start/state.md
       - start/server.md
-      - start/how-it-works.md
+      - start/concepts.md
       - start/comparison.md
   - Guides:
       - guides/commands.md
       - guides/effects.md
       - guides/consumers.md
-      - guides/results.md
+      - guides/sagas.md
       - guides/timers.md
       - guides/wait-for-a-provider.md
       - guides/read-models.md
       - guides/testing.md
-      - guides/changing-code.md
+      - guides/schema-evolution.md
       - guides/import.md
       - Complete examples:
           - examples/tickets.md
@@ -104,22 +104,22 @@ nav:
       - integrations/django.md
       - integrations/agents.md
       - integrations/providers.md
-      - guides/webhooks.md
+      - integrations/webhooks.md
       - integrations/broker.md
       - integrations/engines.md
       - integrations/tracing.md
   - Production:
       - operate/deploy.md
-      - operate/go-live.md
+      - operate/checklist.md
       - operate/postgres.md
       - operate/shard.md
       - operate/security.md
       - operate/monitor.md
       - operate/logs.md
-      - operate/incidents.md
+      - operate/troubleshooting.md
       - operate/mirror.md
       - operate/back-up.md
-      - operate/erase.md
+      - operate/retention.md
   - Reference:
       - Python API:
           - Overview: api/index.md
@@ -142,4 +142,4 @@ nav:
       - reference/limits.md
       - reference/glossary.md
       - reference/benchmarks.md
-      - start/design.md
+      - reference/design.md

@@ -10,7 +10,7 @@ import pytest
 import journal
 from tests.integration.docs.pages import ROOT, read_blocks, write_files
 
-PAGE = ROOT / "docs/operate/erase.md"
+PAGE = ROOT / "docs/operate/retention.md"
 
 
 def test_later_requests_keep_the_orders_and_do_not_restore_the_address(

@@ -15,7 +15,7 @@ from starlette.types import Receive, Scope, Send
 import journal
 from tests.integration.docs.pages import ROOT, edit, read_blocks, run_commands, write_files
 
-INCIDENTS = ROOT / "docs/operate/incidents.md"
+INCIDENTS = ROOT / "docs/operate/troubleshooting.md"
 
 
 @pytest.fixture(autouse=True)

@@ -27,7 +27,7 @@ from tests.support import cli
 from tests.support.cursors import delete_running_cursor
 from tests.support.threads import wait_until
 
-PAGE = ROOT / "docs/guides/webhooks.md"
+PAGE = ROOT / "docs/integrations/webhooks.md"
 JOURNAL = "disk1/hooks.journal"
 BOMB_BYTES = 32 * 2**20
 CREATE_AND_PUBLISH, GIVE_UP_AND_RESEND, DELETE_AND_RESTORE = [

@@ -17,9 +17,9 @@ PAGES = [
     "start/recover",
     "start/state",
     "start/server",
-    "guides/results",
+    "guides/sagas",
     "guides/consumers",
-    "guides/webhooks",
+    "integrations/webhooks",
 ]
 """The tutorials and service guides."""
 

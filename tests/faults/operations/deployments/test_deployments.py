@@ -12,7 +12,7 @@ from tests.faults.operations.deployments.deployment import Outcome
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), pytest.mark.not_on("win32", reason="needs fork")]
 
-GUIDE = ROOT / "docs/guides/changing-code.md"
+GUIDE = ROOT / "docs/guides/schema-evolution.md"
 
 # Each of these safe ways resembles another one, which is deployed with a rollback.
 ROLLING_ON_LMDB = ["New tag for an added field"]

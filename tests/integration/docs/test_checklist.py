@@ -23,7 +23,7 @@ with journal.open(":memory:") as j:
 
 
 def test_effects_pay_once_and_spare_a_customer_who_has_left(tmp_path: pathlib.Path) -> None:
-    blocks = read_blocks(ROOT / "docs/operate/go-live.md")
+    blocks = read_blocks(ROOT / "docs/operate/checklist.md")
     examples = "".join(block.text for block in blocks if block.language == "python")
     program = examples + CALL_TWICE
 

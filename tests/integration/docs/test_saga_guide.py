@@ -25,7 +25,7 @@ def clock() -> ManualClock:
 def j(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, clock: ManualClock) -> Iterator[journal.Journal]:
     """Write the guide's files, and open a journal with one order. The provider fails while a file `down` exists."""
     monkeypatch.chdir(tmp_path)
-    write_files(ROOT / "docs/guides/results.md")
+    write_files(ROOT / "docs/guides/sagas.md")
     edit("cloud.py", "import msgspec", "import msgspec, os")
     edit("cloud.py", "    return ", "    if os.path.exists('down'): raise OSError\n    return ")
     monkeypatch.syspath_prepend(tmp_path)
