@@ -39,7 +39,7 @@ async def list_effects(j: AsyncJournal) -> list[Any]:
 
 
 @pytest.mark.postgres
-@pytest.mark.parametrize("read", [lambda j: j.get_effect("mail"), lambda j: j.store.history("mail"), list_effects])
+@pytest.mark.parametrize("read", [lambda j: j.get_effect("mail"), lambda j: j.sequence("orders"), list_effects])
 def test_gathered_reads_share_a_few_threads(
     read: Callable[[AsyncJournal], Awaitable[Any]], postgres_url: str, threads: set[threading.Thread]
 ) -> None:

@@ -135,7 +135,7 @@ def verified_pages(data: bytes) -> Any:
     """Run LMDB's verifier on a valid data file and return it. Its map of live pages has no public API."""
     verifier_class: Any = lmdb.verify._Verifier
     verifier = verifier_class(io.BytesIO(data), len(data))
-    problems = verifier.store.verify()
+    problems = verifier.verify()
     assert problems == []
     return verifier
 
@@ -254,6 +254,8 @@ def try_flips(data: bytes, used: int, baseline: Results, flips: list[tuple[int, 
                 yield Violation(int(offset_text), int(changed), description)
         status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
         done = _U64.unpack_from(shared)[0]
+        if not done:  # Another child would fail in the same way, forever.
+            raise RuntimeError(f"the worker ended with status {status} before its first flip")
         if status:
             name = signal.Signals(-status).name if status < 0 else f"exit {status}"
             offset, mask = flips[done - 1]
