@@ -92,6 +92,7 @@ nav:
       - guides/sagas.md
       - guides/timers.md
       - guides/wait-for-a-provider.md
+      - guides/fan-out.md
       - guides/read-models.md
       - guides/testing.md
       - guides/schema-evolution.md

@@ -15,7 +15,7 @@ from tests.integration.docs.pages import edit
 
 @pytest.fixture(autouse=True)
 def _files(tmp_path: Path) -> Iterator[None]:
-    with listings("guides/sagas.md", tmp_path):
+    with listings("guides/fan-out.md", tmp_path):
         yield
 
 

@@ -18,6 +18,7 @@ PAGES = [
     "start/state",
     "start/server",
     "guides/sagas",
+    "guides/fan-out",
     "guides/consumers",
     "integrations/webhooks",
 ]
