@@ -328,6 +328,7 @@ def test_outage_of_a_minute_needs_no_operator(office: WatchedOffice) -> None:
 @pytest.mark.parametrize("error", ["Stripe is down", "Stripe can't list charges"])
 def test_lasting_outage_needs_an_operator_and_names_the_error(office: WatchedOffice, error: str) -> None:
     is_lookup_down = "list" in error
+    office.providers.makes_some_charges = is_lookup_down  # Otherwise the lookups would end the outage.
     office.providers.failing_methods = ("GET", "POST") if is_lookup_down else ("POST",)
     for _ in range(3):
         office.visit()

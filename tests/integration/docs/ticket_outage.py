@@ -24,18 +24,20 @@ KINDS = ("buys", "leaves", "buys", "leaves", "buys", "leaves", "buys", "is decli
 
 
 class UnreliableStripe(Providers):
-    """Answers with status 503 while it's down. It still makes every third charge, so only a lookup can tell."""
+    """Answers with status 503 while it's down. It may still make every third charge, so only a lookup can tell."""
 
     def __init__(self) -> None:
         super().__init__(lambda *_: None)
         self.failing_methods: tuple[str, ...] = ()
+        self.makes_some_charges = True
         self._charges = itertools.count()
 
     @web.middleware
     async def _observe(self, request: Any, handler: Any) -> Any:
         if request.method not in self.failing_methods:
             return await handler(request)
-        if request.method == "POST" and next(self._charges) % 3 == 0:
+        may_charge = request.method == "POST" and self.makes_some_charges
+        if may_charge and next(self._charges) % 3 == 0:
             await handler(request)
         message = "Stripe is down" if request.method == "POST" else "Stripe can't list charges"
         return web.json_response({"error": {"type": "api_error", "message": message}}, status=503)

@@ -1,7 +1,7 @@
 """An effect whose consumer will look it up needs no operator for an hour."""
 
 from collections.abc import Callable, Iterator
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -145,6 +145,19 @@ def test_consumer_keeps_its_error_during_the_retry_after_a_lookup(j: Journal) ->
     j.recover("shop", intents=lambda _: [retry])
 
     assert j.result("charge") == "TimeoutError: no answer"
+
+
+def test_cursor_is_no_longer_stuck_once_its_effect_has_succeeded(j: Journal, clock: ManualClock) -> None:
+    j.recover("shop", intents=charges())
+    clock.advance(timedelta(minutes=10))
+    j.recover("shop", intents=charges())
+    assert j.admin.status().needs_operator
+
+    found = Intent("charge", Stub(TimeoutError()), reconcile=Stub("ch_1"))
+    receipt = Intent("receipt", lambda: j.admin.status().needs_operator)
+    j.recover("shop", intents=lambda _: [found, receipt])
+
+    assert j.result("receipt") is False
 
 
 def test_direct_call_is_listed_at_once(j: Journal) -> None:
