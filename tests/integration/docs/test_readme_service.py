@@ -6,11 +6,14 @@ import re
 import signal
 import subprocess
 import sys
+import types
+from datetime import timedelta
+from functools import partial
 
 import pytest
 
 import journal
-from journal.testing import FakeProvider
+from journal.testing import FakeProvider, ManualClock
 from tests.integration.docs.pages import ROOT, edit, write_files
 from tests.integration.docs.processes import WAIT_SECONDS, serve
 from tests.support import cli
@@ -65,6 +68,25 @@ def test_other_kind_of_event_is_not_charged() -> None:
         j.append("order-6", {"kind": "cancelled"}, op_id="request-0")
 
     assert python("shop.py") == "charges: 1\n"
+
+
+@pytest.mark.parametrize("minutes, last_step", [(14, "charge"), (16, "release")])
+def test_booking_is_charged_before_its_deadline_and_released_after_it(
+    minutes: int, last_step: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    booking = types.ModuleType("booking")
+    monkeypatch.setitem(sys.modules, "booking", booking)
+    exec(pathlib.Path("booking.py").read_text(encoding="utf-8"), vars(booking))
+    clock = ManualClock()
+    with journal.open(":memory:", clock=clock) as j:
+        j.execute(booking.book, "trip-1", key="request-1")
+        clock.advance(timedelta(minutes=minutes))
+
+        settled = j.recover(0, intents=partial(booking.steps, j))
+
+        event = next(j.read("trip-1"))
+    assert settled.stopped is None
+    assert booking.provider.deliveries() == {event.effect_key("seat"): 1, event.effect_key(last_step): 1}
 
 
 def test_server_ends_with_its_consumer() -> None:
