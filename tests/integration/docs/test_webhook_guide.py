@@ -30,9 +30,7 @@ from tests.support.threads import wait_until
 PAGE = ROOT / "docs/integrations/webhooks.md"
 JOURNAL = "disk1/hooks.journal"
 BOMB_BYTES = 32 * 2**20
-CREATE_AND_PUBLISH, GIVE_UP_AND_RESEND, DELETE_AND_RESTORE = [
-    block for block in read_blocks(PAGE) if block.language == "console"
-]
+CREATE_AND_PUBLISH, GIVE_UP_AND_RESEND = [block for block in read_blocks(PAGE) if block.language == "console"]
 
 
 class Endpoints(ThreadingHTTPServer):
@@ -156,7 +154,8 @@ def test_dead_endpoint_stops_no_other_and_its_webhooks_survive_a_deleted_journal
         stop(sender)
     assert endpoints.accepted == [("ann", "order-2")]
 
-    run_commands(DELETE_AND_RESTORE)
+    shutil.rmtree(JOURNAL)
+    assert cli.run("store", "restore", "disk2/mirror", JOURNAL, "--lossless").exit_code == 0
     endpoints.statuses["bob"] = HTTPStatus.OK
     with python("sender.py") as sender:
         wait_until(lambda: ("bob", "order-3") in endpoints.accepted)
