@@ -93,6 +93,8 @@ nav:
       - guides/timers.md
       - guides/wait-for-a-provider.md
       - guides/fan-out.md
+      - guides/slow-effects.md
+      - guides/unique-values.md
       - guides/read-models.md
       - guides/testing.md
       - guides/schema-evolution.md

@@ -1,4 +1,4 @@
-"""The conditions with which the guide to effects avoids charging a customer who has left."""
+"""The condition with which the guide to effects avoids charging a customer who has left."""
 
 import asyncio
 from typing import Any
@@ -39,7 +39,13 @@ def test_cancellation_enqueued_during_a_backlog_stops_the_charge(postgres_url: s
 
 
 def test_async_condition_spares_only_the_renewal_before_the_cancellation() -> None:
-    renew = define("renew", "```", charge=lambda: "receipt")
+    def renew(j: journal.AsyncJournal, event: journal.Committed) -> journal.Intent:
+        async def has_cancelled() -> bool:
+            later = j.read(event.stream, after=event.position)
+            return "cancelled" in [each.data async for each in later]
+
+        key = event.effect_key("renew")
+        return journal.Intent(key, lambda: "receipt", reconcile=lambda: None, give_up_if=has_cancelled)
 
     async def main() -> list[str | None]:
         async with journal.open_async(":memory:") as j:

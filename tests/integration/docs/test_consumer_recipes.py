@@ -1,4 +1,4 @@
-"""Run the rate limiter and the worker script of the guide to consumers."""
+"""Run the rate limiter and the worker script of the guides to slow effects and consumers."""
 
 import signal
 import subprocess
@@ -46,7 +46,11 @@ with journal.open(JOURNAL) as j:
 @pytest.fixture
 def j(tmp_path: Path) -> Iterator[journal.Journal]:
     (tmp_path / "disk1").mkdir()
-    with listings("guides/consumers.md", tmp_path), journal.open("disk1/bank.journal") as opened:
+    with (
+        listings("guides/consumers.md", tmp_path),
+        listings("guides/slow-effects.md", tmp_path),
+        journal.open("disk1/bank.journal") as opened,
+    ):
         yield opened
 
 
