@@ -32,10 +32,11 @@ _ADVICE: Final = {
     lost_work.EVENT: "Resubmit each missing event's request through your service, oldest first, with its original ID "
     "and content. If a consumer wrote the event, it will write it again by itself. Wait for that before you resubmit "
     "the stream's later requests.",
-    lost_work.TIMER_EVENT: "To repeat a timer event, call j.admin.fire_timer() with its stream and op_id in your "
-    "service's code.",
+    lost_work.TIMER_EVENT: "To repeat a timer event, call j.admin.fire_timer(stream, op_id, actor=..., reason=...) "
+    "in your service's code.",
     lost_work.TIMER_COMMAND: "A timer command changed the stream's timers without appending to it. Repeat that call of "
-    "execute(), schedule() or cancel_timers() with its original key or op_id, and the same arguments.",
+    "execute(), schedule() or cancel_timers() with its original key or op_id, and the same arguments. If a consumer "
+    "ran the command with Execute, it will run it again by itself.",
     "changed": "A changed request has the ID of a lost one, but other content. Compare it with the provider's records. "
     "If its effects must not run, park and dismiss its event before you release the stream by name.",
     "out of order": "A request that is out of order is back, but at another place in its stream, so your service may "
