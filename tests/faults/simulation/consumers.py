@@ -8,6 +8,7 @@ from typing import Any, Final
 from zlib import crc32
 
 from journal import Committed, Intent, Retry
+from journal._codec.keys import decode_key
 from journal._consumers.progress.failures import FatalError
 from journal._format.records import INTENT, VIA_RECONCILE, OperationRecord, StoredEffectEvent
 from journal._log.cursors import read_cursor
@@ -117,8 +118,17 @@ class ConsumerSimulation(EffectSimulation):
     def check_record(self, process: Process, row: Row) -> None:
         entry = row.record
         is_intent = isinstance(entry, StoredEffectEvent) and (entry.phase, entry.consumer) == (INTENT, CURSOR)
-        if is_intent and not self._is_probe:
+        if is_intent and not self._is_probe and not self._is_wanted_without_cursor(process, entry):
             self.waiting.check_intent(entry)
+
+    def _is_wanted_without_cursor(self, process: Process, intent: StoredEffectEvent) -> bool:
+        """Return whether a direct call, or a `recover` without a name, may have written an intent.
+
+        Such a retry inherits the cursor's name from the earlier attempt, but isn't bound by its parked events.
+        """
+        key = decode_key(intent.key)
+        callers = [call for call in self.calls if call.process is process and key in call.acquired]
+        return any(not call.name.startswith(("consume", "recover by name")) for call in callers)
 
     def events(self, through: int | None = None) -> list[Row]:
         """Return the events that the consumers read, up to a position."""
@@ -163,7 +173,7 @@ class ConsumerSimulation(EffectSimulation):
 
     def _recover_by_name(self) -> None:
         reader = Reader(self, "recover", self.random.choice((1, 1, 3)))
-        self.start("recover", methodcaller("recover", CURSOR, **reader.options), errors=(Boom,))
+        self.start("recover by name", methodcaller("recover", CURSOR, **reader.options), errors=(Boom,))
 
     def note_turn(self, reader: Reader, position: int) -> None:
         """Count the blocked events that another call takes over."""
