@@ -79,6 +79,7 @@ def test_figures_are_attributed_to_the_version_that_was_measured() -> None:
         ("overview", "An ordered backlog", (0, 1, 2, 5)),
         ("overview", "Equal work", (0, 1, 4, 5)),
         ("overview", "The cost of logging", (0, 3)),
+        ("regressions/standby", "Single appends", (0, 1, 2, 3, 4)),
         ("throughput/flush", "on a slow disk", (0, 1, 2, 3, 4, 5)),
         ("throughput/mirror", "of a mirror", (0, 1, 2, 3)),
     ],
@@ -101,7 +102,9 @@ def test_ratios_for_a_lone_request_match() -> None:
     assert quotes("docs/start/comparison.md", one_process, two_processes)
 
 
-@pytest.mark.parametrize("part, column", [("scale/million", 2), ("scale/restore", 1)])
+@pytest.mark.parametrize(
+    "part, column", [("regressions/recover", 3), ("regressions/calls", 3), ("scale/million", 2), ("scale/restore", 1)]
+)
 def test_every_row_is_quoted_for_both_stores(part: str, column: int) -> None:
     pairs = zip(saved(part, "## LMDB"), saved(part, "## PostgreSQL"), strict=True)
 
