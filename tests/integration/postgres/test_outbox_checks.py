@@ -73,7 +73,7 @@ def test_reader_leaves_events_to_the_service(
 ) -> None:
     done = [0]
     read: Any = {
-        "wait": lambda j: j._wait(0),
+        "wait": lambda j: j._wait(0) if api == "sync" else asyncio.to_thread(j.sync._wait, 0),
         "follow": lambda j: next(j.follow(after=0)) if api == "sync" else anext(j.follow(after=0)),
         "recover": lambda j: j.recover(intents=lambda _: []),
         "consumer": lambda j: j.consumer("c", intents=lambda _: [], start="beginning"),
