@@ -40,7 +40,7 @@ def examples(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         shutil.copytree(ROOT / "docs/examples" / name, tmp_path / f"example_{name}")
         make_package(tmp_path / f"example_{name}")
     for name in PAGES:
-        write_package(ROOT / f"docs/{name}.md", tmp_path / name.replace("/", "_"))
+        write_package(ROOT / f"docs/{name}.md", tmp_path / re.sub(r"[/-]", "_", name))
     return tmp_path
 
 
