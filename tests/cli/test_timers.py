@@ -72,7 +72,7 @@ def test_stale_timer_is_reported_as_not_retried(location: str) -> None:
         j.append("order", "paid", op_id="paid")
         j.admin.fire_timers()
 
-    follow_status(location, "Stale timers", "j.admin.fire_timer()")
+    follow_status(location, "Stale timers", "j.admin.fire_timer(stream, op_id, actor=..., reason=...)")
 
 
 def test_full_status_lists_every_failing_timer(location: str) -> None:
@@ -189,7 +189,7 @@ def test_lost_changes_to_timers_are_listed_until_they_are_repeated(
     ]
     assert run("store", "confirm-restored", restored, "--logs", *logs, "--reason", "restored").exit_code == 0
     status = run("status", restored).stdout
-    assert "j.admin.fire_timer()" in status
+    assert "j.admin.fire_timer(stream, op_id, actor=..., reason=...)" in status
     assert "cancel_timers()" in status
 
     with journal.open(restored) as j:

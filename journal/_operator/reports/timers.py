@@ -28,7 +28,7 @@ _FAILURES: Final = {
         (
             "These timers were refused, and aren't retried because their streams have changed since. Each one blocks "
             "the later timers of its stream until you cancel it. If its event should still be appended, call "
-            "j.admin.fire_timer() from your service's code instead."
+            "j.admin.fire_timer(stream, op_id, actor=..., reason=...) from your service's code instead."
         ),
     ),
     "unreadable": (
