@@ -127,6 +127,25 @@ def test_changed_repeat_is_marked_and_allowed_with_the_printed_command(live: Jou
         assert restored.recover("wages", intents=intents).stopped is None
 
 
+@pytest.mark.slow
+def test_status_says_that_a_retry_alone_does_not_pass_a_changed_event(live: Journal) -> None:
+    def intents(event: journal.Committed) -> list[journal.Intent]:
+        return [journal.Intent(event.effect_key("pay"), str, idempotent="forever")]
+
+    live.append("opened", 1, op_id="0")
+    live.recover("wages", intents=intents, start="end")
+    live.store.backup("copy")
+    live.append("wages", "bob", op_id="1")
+    live.recover("wages", intents=intents)
+    with journal.open("copy") as restored:
+        restored.append("wages", "ann", op_id="1")
+        restored.admin.confirm_restored(logs=[LOG], **SIGNED)
+        with restored.consumer("wages", intents=intents):
+            wait_until(lambda: restored.admin.consumers()[0].reason == "changed")
+
+    assert "A retry only helps once you have allowed the change" in run("status", "copy").stdout
+
+
 def test_dry_run_offers_no_way_to_allow_a_changed_command(live: Journal) -> None:
     live.append("opened", 1, op_id="0")
     live.store.backup("copy")

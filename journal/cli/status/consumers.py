@@ -122,6 +122,8 @@ def _print_retry_commands(report: Report, cursor: CursorStatus) -> None:
     can_retry = _has_retry_loop(cursor) and not cursor.is_paused
     if cursor.retry_at is not None:
         print_paragraph("To end the delay early:", f"{retry} --reason 'the limit was raised'")
+    elif can_retry and cursor.reason == "changed":
+        print_paragraph("A retry only helps once you have allowed the change:", f"{retry} --reason allowed")
     elif can_retry and cursor.reason in (*FIXABLE_REASONS, "resolved"):
         print_paragraph("To retry now:", f"{retry} --reason fixed")
 
