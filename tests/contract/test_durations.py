@@ -1,4 +1,4 @@
-"""A `timedelta` is accepted wherever a number of seconds is."""
+"""A `timedelta` is accepted wherever a number of seconds is, and a duration may have any finite length."""
 
 from collections.abc import Callable
 from datetime import timedelta
@@ -6,10 +6,12 @@ from typing import Any
 
 import pytest
 
-from journal import Accepted, EffectUnresolvedError, Intent, Journal, current_attempt
+from journal import Accepted, EffectUnresolvedError, Intent, Journal, Retry, current_attempt
 from journal.testing import ManualClock
+from tests.support.threads import wait_until
 
 HOUR = timedelta(hours=1)
+HUGE = [pytest.param(1e300, id="float"), pytest.param(10**400, id="int"), pytest.param(timedelta.max, id="timedelta")]
 
 
 def time_out() -> None:
@@ -58,3 +60,37 @@ def test_negative_timedelta_is_rejected(j: Journal) -> None:
         j.effect("mail", run=time_out, grace=-HOUR)
 
     assert j.head() == 0
+
+
+@pytest.mark.parametrize("concurrency", [1, 4])
+@pytest.mark.parametrize("huge", HUGE)
+def test_consumer_waits_for_a_huge_retry_delay(j: Journal, huge: float | timedelta, concurrency: int) -> None:
+    failures = [TimeoutError("no answer")]
+
+    def charge() -> None:
+        if failures:
+            raise failures.pop()
+
+    event = j.append("orders", 1, op_id="1")
+    with j.consumer(
+        "payments",
+        intents=lambda _: [Intent("charge", charge)],
+        start="beginning",
+        concurrency=concurrency,
+        retry=Retry(initial=huge, maximum=huge),
+    ):
+        wait_until(lambda: any(each.error for each in j.admin.consumers()))
+        assert j.admin.retry_consumer("payments", actor="ann", reason="the provider is back")
+        j.wait_for_cursor("payments", event.position)
+
+
+@pytest.mark.parametrize("huge", HUGE)
+def test_huge_timeouts_are_accepted(open_journal: Callable[..., Journal], huge: float | timedelta) -> None:
+    j = open_journal(wait_timeout=huge, run_timeout=huge, grace=huge)
+    event = j.append("orders", 1, op_id="1")
+    charge = Intent("charge", lambda: "paid", idempotent=huge, reconcile_timeout=huge)
+
+    settled = j.recover("payments", intents=lambda _: [charge], timeout=huge, max_sleep=huge)
+    j.wait_for_cursor("payments", event.position, timeout=huge)
+
+    assert settled.ran == 1
