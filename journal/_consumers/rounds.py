@@ -177,11 +177,13 @@ class EffectRounds:
         ctx, cursor, fence = self._ctx, self._cursor, self.actions.fence
         if is_retry:
             source = CursorSource(ctx, self._hooks, options, self._retried, cursor=cursor, fence=fence)
+            on_progress = None  # The event lies before the cursor, which must not move back.
         else:
             unfinished = ConsumerEffects(ctx, options.on_orphaned, cursor.name)
             source = RoundSource(ctx, self._hooks, options, unfinished, cursor=cursor, fence=fence)
+            on_progress = cursor.note_progress
         start = yield from source.seek(after, through)
-        settled = yield from Walker(source, start, with_cursor(options, cursor), reports_progress=True).walk()
+        settled = yield from Walker(source, start, with_cursor(options, cursor), on_progress=on_progress).walk()
         result = yield from source.finish(settled, next_parked)
         for name in OUTCOMES:
             self._counts[name] += getattr(settled, name)

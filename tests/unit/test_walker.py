@@ -79,9 +79,6 @@ class FakeSource:
     def log_dropped(self, effect: FakeEffect) -> Steps[None]:
         yield from ()
 
-    def report(self, cursor: int) -> Steps[None]:
-        return done(None)
-
 
 def perform(steps: Steps[Settled]) -> Settled:
     """Run a walk that requests only callbacks."""

@@ -63,15 +63,12 @@ class CursorSource(JournalSource):
 
 
 class RoundSource(CursorSource):
-    """Reads the events that the consumer has not passed, and advances the cursor."""
+    """Reads the events that the consumer has not passed, and saves the cursor with the last event's success."""
 
     def note_last(self, work: ConsumerWork) -> None:
         last = work.final_effect
         if isinstance(last, ConsumerEffect):
             self._cursor.save_with_success(last.progress, work.committed.position)
-
-    def report(self, cursor: int) -> requests.Steps[None]:
-        return self._cursor.note_progress(cursor)
 
     def _read_pages(self, cursor: int, through: int) -> Iterator[list[Committed]]:
         read_through = min(self._cursor.row.read_through or 0, through)

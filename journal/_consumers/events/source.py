@@ -241,10 +241,6 @@ class JournalSource:
         if isinstance(effect, ConsumerEffect):  # Only an identical command is dropped.
             yield from declarations.log_dropped(effect.progress.call)
 
-    def report(self, cursor: int) -> requests.Steps[None]:
-        """Do nothing, because the caller keeps the cursor."""
-        yield from ()
-
 
 def _raise_unless_lost(position: int, reader: _storage.Reader) -> None:
     if surviving_cursor(reader, position, reader.head()) == position:
