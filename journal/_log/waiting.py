@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import math
 from functools import partial
 from typing import Final
 
 from journal import _storage
-from journal._core.requests import Context, DeadlineError, Read, Steps, Watch, bounded
+from journal._core.requests import Context, Read, Steps, Watch
 from journal._format.records import GAP_END_MIN
 from journal._log import outbox, streams as log_streams
 from journal._log.hooks import Hooks
@@ -16,7 +15,6 @@ from journal._log.reading import Scan, head
 from journal._log.restores import check_not_lost
 from journal._log.schemas import Schema
 from journal.values import Committed, Cursor
-from recovery.retry import Duration, to_seconds
 
 ANY_RECORD: Final = b"\xffrecord"
 """The key of a `Watch` for every record. No row has it."""
@@ -24,21 +22,11 @@ ANY_EVENT: Final = b"\xffevent"
 """The key of a `Watch` for the events of all streams. No row has it."""
 
 
-def wait(ctx: Context, hooks: Hooks, after: int, timeout: Duration | None) -> Steps[Cursor]:
-    """Return the head once it is past `after`, or when the timeout expires."""
-    deadline = math.inf
-    if timeout not in (None, math.inf):
-        deadline = ctx.monotonic() + to_seconds(timeout, "timeout")
-    try:
-        return (yield from bounded(ctx, _wait_until(ctx, hooks, after, deadline), deadline))
-    except DeadlineError:
-        return Cursor(after)
-
-
-def _wait_until(ctx: Context, hooks: Hooks, after: int, deadline: float) -> Steps[Cursor]:
+def wait(ctx: Context, hooks: Hooks, after: int) -> Steps[Cursor]:
+    """Return the head once it is past `after`."""
     position = yield from _drained_head(ctx, hooks, after)
-    while position <= after and ctx.monotonic() < deadline:
-        yield from wait_or_drain(ctx, hooks, Watch(keys=(ANY_RECORD,), after=position, deadline=deadline))
+    while position <= after:
+        yield from wait_or_drain(ctx, hooks, Watch(keys=(ANY_RECORD,), after=position))
         position = yield from Read(head)
     return Cursor(position)
 

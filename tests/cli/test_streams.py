@@ -29,10 +29,9 @@ def test_log_prints_the_latest_events_of_a_stream(tmp_path: Path) -> None:
 def test_log_follows_one_stream(postgres_url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     wait, arrivals = journal.Journal._wait, ["ann", "bob"]
 
-    def append_while_waiting(self: journal.Journal, after: int, timeout: float | None = None) -> int:
-        if timeout is None:
-            assert j.append(arrivals.pop(), 0, op_id="new").position == after + 1
-        return wait(self, after, timeout)
+    def append_while_waiting(self: journal.Journal, after: int) -> int:
+        assert j.append(arrivals.pop(), 0, op_id="new").position == after + 1
+        return wait(self, after)
 
     monkeypatch.setattr(journal.Journal, "_wait", append_while_waiting)
     monkeypatch.setattr("journal._support.processes.exit_on_broken_pipe", lambda: None)

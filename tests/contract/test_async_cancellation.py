@@ -643,7 +643,7 @@ def test_sync_api_on_loop_thread_raises(path: Path) -> None:
                 j.read,
                 j.streams,
                 j.head,
-                lambda: j._wait(0),
+                lambda: j.wait_for_cursor("c", 0),
                 j.store.stats,
                 j.store.verify,
                 lambda: j.effect("k", run=unused(), reconcile=unused()),

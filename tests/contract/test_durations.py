@@ -51,8 +51,9 @@ def test_idempotency_window_of_an_intent_accepts_timedelta(open_journal: Callabl
     assert reasons == ["failed", "failed", "uncertain"]
 
 
-def test_wait_accepts_timedelta(j: Journal) -> None:
-    assert j._wait(0, timedelta(milliseconds=1)) == 0
+def test_wait_for_cursor_accepts_timedelta(j: Journal) -> None:
+    with pytest.raises(TimeoutError):
+        j.wait_for_cursor("payments", 0, timeout=timedelta(milliseconds=1))
 
 
 def test_negative_timedelta_is_rejected(j: Journal) -> None:

@@ -112,9 +112,9 @@ class LoopJournal:
 
         self._loop.run(serve)
 
-    def _wait(self, after: int, timeout: float | None = None) -> int:
+    def _wait(self, after: int) -> int:
         """Wait for a record on the blocking journal, because only the command line needs this method."""
-        return self._journal.sync._wait(after, timeout)
+        return self._journal.sync._wait(after)
 
     def __getattr__(self, name: str) -> Any:
         value = getattr(self._journal, name)

@@ -66,6 +66,6 @@ def _check_recovery(j: Journal, cursor: int, unread: list[str]) -> None:
         return []
 
     for count in range(1, len(unread) + 1):
-        assert j._wait(cursor) > cursor
+        assert j.head() > cursor
         cursor = j.recover(cursor, intents=partial(intents, count), on_unresolved="skip")
         assert seen == unread[:count]

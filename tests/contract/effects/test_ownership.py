@@ -338,7 +338,7 @@ def test_late_outcome_does_not_affect_newer_attempt(
     blocker.open()
     old.wait_until_blocked()
     reported = [] if isinstance(late, ValueError) else ["late"]  # Another exception is not an outcome.
-    j._wait(record.position + 2 + len(reported))
+    wait_until(lambda: j.head() > record.position + 2 + len(reported))
     in_between = phases(j, "k")
     newer.send("return")
     newer.expect("accepted")
@@ -460,7 +460,7 @@ def suspend_holding_lock(j: Journal, writer: Peer) -> tuple[int, JournalBusyErro
             return count, error
         head = j.head()
         writer.send_signal(signal.SIGCONT)
-        j._wait(head, TIMEOUT_SECONDS)  # Otherwise the writer may be suspended again before it is scheduled.
+        next(j.follow(after=head))  # Otherwise the writer may be suspended again before it is scheduled.
     raise AssertionError("not reached")
 
 

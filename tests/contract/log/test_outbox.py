@@ -106,10 +106,12 @@ def test_recover_drains_every_page_in_order(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("after", [0, 1])
-def test_wait_drains(tmp_path: Path, after: int) -> None:
+def test_follow_drains_even_if_it_has_events_to_read(tmp_path: Path, after: int) -> None:
     with open_with_entries(tmp_path, ("a", 1)) as j:
         j.append("s", 0, op_id="direct")
-        assert j._wait(after, 0) == 2
+        next(j.follow(after=after))
+
+        assert j.head() == 2
 
 
 def test_drain_keeps_fields_that_its_type_lacks(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from journal.errors import InvalidCursorError, JournalClosedError
 from journal.values import Cursor
 from tests.support.journals import accept
 from tests.support.peer import Peer
-from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall
+from tests.support.threads import BackgroundCall
 
 
 def test_wait_returns_immediately_if_head_is_ahead(j: Journal) -> None:
@@ -20,14 +20,6 @@ def test_wait_returns_immediately_if_head_is_ahead(j: Journal) -> None:
 
     assert head == 2
     assert isinstance(head, Cursor)
-
-
-@pytest.mark.parametrize("timeout", [0, 0.01])
-def test_wait_returns_head_on_timeout(j: Journal, timeout: float) -> None:
-    j.append("s", 1, op_id="1")
-
-    assert j._wait(1, timeout) == 1
-    assert j._wait(1, timeout=timeout) == 1
 
 
 @pytest.mark.parametrize("write", [lambda j: j.append("s", 2, op_id="2"), lambda j: accept(j, "k")])
@@ -44,7 +36,7 @@ def test_wait_returns_after_next_commit(j: Journal, write: Callable[[Journal], A
 
 @pytest.mark.slow
 def test_wait_sees_what_another_process_commits(j: Journal, start_peer: Callable[..., Peer]) -> None:
-    waiting = BackgroundCall(lambda: j._wait(0, TIMEOUT_SECONDS))
+    waiting = BackgroundCall(lambda: j._wait(0))
     waiting.wait_until_blocked()
 
     start_peer("append", stream="s", op_ids=["1"]).expect("opened")
@@ -53,23 +45,17 @@ def test_wait_sees_what_another_process_commits(j: Journal, start_peer: Callable
 
 
 def test_readonly_handle_can_wait(open_journal: Callable[..., Journal]) -> None:
-    open_journal().close()
+    with open_journal() as writer:
+        writer.append("s", 1, op_id="1")
     j = open_journal(readonly=True)
 
-    assert j._wait(0, 0) == 0
+    assert j._wait(0) == 1
 
 
 @pytest.mark.parametrize("after", [-1, 1])
 def test_wait_rejects_out_of_range_cursor(j: Journal, after: int) -> None:
     with pytest.raises(InvalidCursorError):
         j._wait(after)
-
-
-@pytest.mark.parametrize("timeout, error", [(-1, ValueError), (float("nan"), ValueError), ("1", TypeError)])
-@pytest.mark.invalid_input
-def test_wait_rejects_invalid_timeout(j: Journal, timeout: Any, error: type[Exception]) -> None:
-    with pytest.raises(error, match="timeout"):
-        j._wait(0, timeout)
 
 
 def test_close_during_wait_raises_closed_error(open_journal: Callable[..., Journal]) -> None:

@@ -23,7 +23,7 @@ from tests.support.journals import accept, leave_failed, leave_open, phases
 from tests.support.peer import Peer
 from tests.support.provider import FileProvider
 from tests.support.stubs import START_TIME, Boom, Clock, RecordingLogger, Stub, unused
-from tests.support.threads import BlockingStub
+from tests.support.threads import BlockingStub, wait_until
 
 pytestmark = pytest.mark.lmdb
 
@@ -118,7 +118,7 @@ def test_backup_during_concurrent_writes_is_consistent(
     heads = []
     for number in range(5):
         heads.append(j.store.backup(tmp_path / f"{number}"))
-        j._wait(heads[-1])
+        wait_until(lambda: j.head() > heads[-1])
     for peer in peers:
         peer.kill()
 

@@ -728,13 +728,13 @@ def test_reset_during_read_continues_in_new_epoch(j: Journal) -> None:
     assert len(rest) <= 256
 
 
-def test_wait_wakes_for_compaction_and_reset(j: Journal) -> None:
+def test_compaction_and_reset_advance_the_head(j: Journal) -> None:
     fill(j)
 
     j.store.compact("s", 3)
-    assert j._wait(5, timeout=0) == 6
+    assert j.head() == 6
     j.store.reset("s")
-    assert j._wait(6, timeout=0) == 7
+    assert j.head() == 7
 
 
 # Logging and concurrency

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -197,7 +198,7 @@ def test_backlog_costs_two_commits_per_event_and_waiting_costs_none(
 
     j.step("unrelated", int)
     before = j.store.stats().commits
-    j._wait(j.head(), timeout=0.3)
+    time.sleep(0.3)  # Give the idle consumer time to commit something.
     assert j.store.stats().commits == before
 
     for number in range(20):

@@ -1,6 +1,7 @@
 """Finding and parking an event that ends its process. `SystemExit` stands in for the death."""
 
 import sys
+import time
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -153,7 +154,7 @@ def test_suspect_waits_for_the_events_before_it(reports: Reports) -> None:
     reports.j.save_cursor("exports", 0, stream="reports")
 
     def export_slowly() -> None:
-        reports.j._wait(reports.j.head(), timeout=0.05)
+        time.sleep(0.05)  # Give the suspect time to start too early.
         reports.done.append("appendix")
 
     def note_start() -> list[Intent]:

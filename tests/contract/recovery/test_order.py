@@ -1,6 +1,7 @@
 """With `concurrency`, the events of a stream stay in order, and reading stays close to the running events."""
 
 import contextlib
+import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
@@ -138,11 +139,11 @@ def test_unusable_order_names_its_event_and_keeps_the_cursor_before_it(
 
 
 def test_no_event_overtakes_one_whose_order_is_unknown(bank: Bank) -> None:
-    *_, head = bank.append("bob charge", "bob refund")
+    bank.append("bob charge", "bob refund")
 
     def intents(event: Committed) -> Iterator[Intent]:
         if event.op_id == "bob charge":
-            bank.j._wait(head, timeout=0.05)  # The refund's intent would end this wait.
+            time.sleep(0.05)  # Give the refund time to overtake the charge.
         yield from bank.intents(event)
 
     with pytest.raises(KeyError):

@@ -1,6 +1,7 @@
 """A consumer with several workers reads new events while others run."""
 
 import contextlib
+import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
@@ -274,7 +275,7 @@ def test_failed_save_is_reported_once_the_running_effect_has_ended(
         monkeypatch.setattr(OwnedCursor, "replace_row", save := Stub(Boom()))
         first.open()
         wait_until(lambda: halts)
-        bank.j._wait(bank.j.head(), timeout=0.02)
+        time.sleep(0.02)  # Give the consumer time to report the failure too early.
         assert bank.log.named("consumer_failed") == []
         slow.open()
         wait_until(lambda: bank.log.named("consumer_failed"))

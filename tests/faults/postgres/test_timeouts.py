@@ -13,14 +13,12 @@ def test_timeouts_end_calls_during_an_outage(proxy: Proxy) -> None:
     async def call_during_an_outage(j: journal.AsyncJournal) -> None:
         with proxy.refusing():
             results = await asyncio.gather(
-                asyncio.to_thread(j.sync._wait, 0, timeout=0),
                 asyncio.wait_for(j.append("s", 1, op_id="abandoned"), 0.5),
                 j.wait_for_cursor("view", 0, timeout=0),
                 asyncio.to_thread(j.sync.wait_for_cursor, "view", 0, timeout=0),
                 return_exceptions=True,
             )
-        assert results[0] == 0
-        assert {type(result) for result in results[1:]} == {TimeoutError}
+        assert {type(result) for result in results} == {TimeoutError}
 
         await j.append("s", 2, op_id="later")
         stored = [event.op_id async for event in j.read("s")]

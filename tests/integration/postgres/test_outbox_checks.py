@@ -66,14 +66,13 @@ def test_event_that_validate_refuses_is_not_admitted_by_another_handle(
         assert list(script.read()) == []
 
 
-@pytest.mark.parametrize("way", ["wait", "follow", "recover", "consumer", "projection"])
+@pytest.mark.parametrize("way", ["follow", "recover", "consumer", "projection"])
 @pytest.mark.parametrize("api", ["sync", "async"])
 def test_reader_leaves_events_to_the_service(
     open_service: OpenService, postgres_url: str, postgres_server: str, way: str, api: str
 ) -> None:
     done = [0]
     read: Any = {
-        "wait": lambda j: j._wait(0) if api == "sync" else asyncio.to_thread(j.sync._wait, 0),
         "follow": lambda j: next(j.follow(after=0)) if api == "sync" else anext(j.follow(after=0)),
         "recover": lambda j: j.recover(intents=lambda _: []),
         "consumer": lambda j: j.consumer("c", intents=lambda _: [], start="beginning"),
@@ -134,7 +133,7 @@ def test_removed_check_needs_an_operator_until_it_is_replaced(
         pass
     with journal.open(postgres_url, clock=lambda: now, **checks) as j:
         enqueue(j, postgres_server, -1)
-        assert j._wait(0, 0) == 0
+        assert j.recover(intents=lambda _: []) == 0
         assert not j.admin.status().needs_operator
         now += 300 * 10**9
         status = j.admin.status()
@@ -147,7 +146,7 @@ def test_removed_check_needs_an_operator_until_it_is_replaced(
 
         assert j.drain(replace_checks=True) == 1
         enqueue(j, postgres_server, -2)
-        assert j._wait(1, 0) == 2
+        assert next(j.follow(after=1)).data == -2
         assert not j.admin.status().needs_operator
 
 
