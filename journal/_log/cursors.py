@@ -84,6 +84,13 @@ def _decode_if_intact(stored: _storage.Row | None) -> CursorRow | None:
     return None
 
 
+def is_corrupt(reader: _storage.Reader, name: str) -> bool:
+    """Return whether a cursor's row cannot be read, or a corrupt row may be the cursor's."""
+    key = cursor_key(name)
+    rows = reader.scan(key, key + b"\x00", 1)  # Unlike `get`, a scan returns a row whose checksum is wrong.
+    return any(_decode_if_intact(row) is None for row in rows)
+
+
 def _check_stream_change(name: str, saved_stream: str | None, new: CursorRow) -> None:
     """Refuse to use one stream's cursor for others, because it has passed their earlier events without reading them."""
     if saved_stream in (None, new.stream) or new.cursor == 0:

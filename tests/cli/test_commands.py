@@ -16,9 +16,10 @@ import pytest
 
 import journal
 from journal import Key
-from journal._storage import EPOCHS
+from journal._storage import CURSORS, EPOCHS
 from journal.cli.common import format_key, parse_key
 from tests.support.cli import TUPLE_LIKE_KEY, log_line, not_found, run, run_json
+from tests.support.lmdb_files import flip, read_rows
 
 
 def test_log_prints_one_line_per_record(path: Path) -> None:
@@ -480,3 +481,27 @@ def test_value_may_start_with_a_hyphen(path: Path, reason: list[str]) -> None:
         j.append("visitors", 1, op_id="a")
 
     assert run("erase", path, "--stream", "visitors", *reason).exit_code == 0
+
+
+def test_corrupt_cursor_is_deleted_with_force(tmp_path: Path) -> None:
+    with journal.open(tmp_path) as j:
+        j.save_cursor("mail", 0)
+    (row,) = [key + value for key, value in read_rows(tmp_path).items() if key.startswith(CURSORS)]
+    flip(tmp_path, row, -1)
+    delete = ["cursor", tmp_path, "mail", "--delete", "--reason=corrupt"]
+
+    assert "use force" in run(*delete).output
+    assert "cursor 'mail' was deleted" in run(*delete, "--force").output
+    assert run("store", "verify", tmp_path).exit_code == 0
+
+
+def test_cursor_with_a_corrupt_name_is_not_reported_as_deleted(tmp_path: Path) -> None:
+    with journal.open(tmp_path) as j:
+        j.save_cursor("mail", 0)
+    (row,) = [key + value for key, value in read_rows(tmp_path).items() if key.startswith(CURSORS)]
+    flip(tmp_path, row, len(CURSORS))
+
+    result = run("cursor", tmp_path, "mail", "--delete", "--force", "--reason=corrupt")
+
+    assert result.exit_code == 2
+    assert "wrong checksum" in result.output

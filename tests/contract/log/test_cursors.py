@@ -1,15 +1,26 @@
 """Saved cursors."""
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import pytest
 
 from journal import Intent, Journal
-from journal.errors import CompactedCursorError, InvalidCompactionError, InvalidCursorError, JournalUsageError
+from journal._consumers.repairs import cursor_actions
+from journal._log.cursors import cursor_key
+from journal.errors import (
+    CompactedCursorError,
+    CorruptRecordError,
+    InvalidCompactionError,
+    InvalidCursorError,
+    JournalUsageError,
+)
 from tests.support.cursors import saved_cursors
 from tests.support.journals import accept
 from tests.support.peer import Peer
+from tests.support.races import Races
+from tests.support.rows import commit
 
 
 def test_cursor_returns_last_saved_position(j: Journal) -> None:
@@ -47,6 +58,33 @@ def test_deleted_cursor_does_not_block_compaction(open_journal: Callable[..., Jo
     assert [saved.name for saved in j.admin.consumers()] == ["other"]
     assert j.store.compact("s", 3) == 3
     assert list(j.store.verify()) == []
+
+
+def test_corrupt_cursor_is_deleted_only_with_force(j: Journal) -> None:
+    commit(j, rows=[(cursor_key("mail"), b"garbage")])
+    delete = partial(j.admin.move_cursor, "mail", None, actor="ann", reason="corrupt")
+
+    with pytest.raises(CorruptRecordError, match="use force"):
+        delete()
+    with pytest.raises(CorruptRecordError):
+        delete(force=True, dry_run=True)
+    with pytest.raises(CorruptRecordError):
+        delete(force=True, expected_position=0)
+    delete(force=True)
+
+    assert j.admin.consumers() == []
+    assert list(j.store.verify()) == []
+
+
+def test_corrupt_cursor_that_is_repaired_meanwhile_is_not_deleted(j: Journal, races: Races) -> None:
+    event = j.append("orders", 1, op_id="1")
+    commit(j, rows=[(cursor_key("mail"), b"garbage")])
+    races.before(cursor_actions, "commit", lambda: j.save_cursor("mail", event.position))
+
+    with pytest.raises(ValueError, match="no longer corrupt"):
+        j.admin.move_cursor("mail", None, actor="ann", reason="corrupt", force=True)
+
+    assert j.cursor("mail") == event.position
 
 
 def test_readonly_handle_cannot_delete_a_cursor(open_journal: Callable[..., Journal]) -> None:
