@@ -7,6 +7,10 @@ from typing import Final, Literal
 from journal._codec.text import format_count, format_key, format_second
 from journal.values.admin import CursorMove, StreamChange
 
+STARTS_ANEW: Final = (
+    "If its consumer runs again, it starts as a new one. "
+    "If it starts at the beginning, it also runs the events that were parked or dismissed."
+)
 _TYPES_MAX: Final = 30
 """More than a stream normally has. The field `type` of a plain dict can hold anything, though."""
 _TYPE_CHARS_MAX: Final = 100
@@ -83,10 +87,7 @@ def format_move(move: CursorMove) -> str:
         parked = (
             f"That includes {format_count(move.parked, 'parked event')}, so it needs force. " if move.parked else ""
         )
-        return (
-            f"Deleting the cursor at {move.previous} leaves {events} unhandled.{resends} {parked}"
-            "If its consumer runs again, it starts as a new one."
-        )
+        return f"Deleting the cursor at {move.previous} leaves {events} unhandled.{resends} {parked}{STARTS_ANEW}"
     if move.cursor >= move.previous:
         return f"Moving the cursor from {move.previous} to {move.cursor} leaves {events} unhandled.{resends}"
     unhandled = f" The consumer may never have handled {move.unhandled:,} of them." if move.unhandled else ""
