@@ -150,6 +150,8 @@ class OwnedCursor(CursorView):
     def check_unchanged(self, reader: _storage.Reader) -> None:
         """Raise `CursorChangedError` if the row is not as this object left it."""
         found = self.read(reader)
+        if found == self.row:  # A worker may have saved since this read, but that is no change by another call.
+            return
         self.adopt_early_save(found)
         if found != self.row:
             raise CursorChangedError

@@ -7,10 +7,12 @@ import pytest
 
 import journal
 from journal import Committed, Intent, NotPerformed
+from journal._consumers.concurrent.coordinator import Coordinator
 from journal._consumers.progress.cursor_rows import CursorView
 from journal._storage import Write
 from tests.contract.recovery.payroll import BY, Payroll
-from tests.support.stubs import RecordingLogger
+from tests.support.races import Races
+from tests.support.stubs import RecordingLogger, Stub
 from tests.support.threads import wait_until
 
 pytestmark = pytest.mark.usefixtures("no_timed_work")
@@ -57,6 +59,30 @@ def test_lone_events_of_several_workers_take_no_commit_for_the_cursor(payroll: P
             payroll.wait_for(f"ann {number}")
 
         assert payroll.j.store.stats().commits - before == 10 * len(["event", "intent", "outcome"])
+
+
+@pytest.mark.usefixtures("shared")
+def test_workers_save_during_a_read_is_not_taken_for_another_calls_change(
+    races: Races, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    follow_cursor = Stub(Coordinator._follow_cursor)
+    monkeypatch.setattr(Coordinator, "_follow_cursor", lambda self: follow_cursor(self))  # noqa: PLW0108 - binds it
+    log = RecordingLogger()
+
+    def finish_effect() -> None:
+        slow.open()
+        wait_until(lambda: log.named("effect_accepted"))
+
+    with journal.open(":memory:", logger=log) as j:
+        payroll = Payroll(j, log)
+        slow = payroll.slow_down("ann 1")
+        payroll.add("ann 1")
+        with payroll.consumer():
+            slow.wait_until_entered()
+            races.after(CursorView, "read", finish_effect)
+            payroll.catch_up()
+
+    assert follow_cursor.calls == []
 
 
 def test_cursor_does_not_pass_an_earlier_event_that_is_running(payroll: Payroll, shared: set[int]) -> None:

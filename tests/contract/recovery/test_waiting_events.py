@@ -55,7 +55,8 @@ def test_healthy_consumer_writes_no_rows(payroll: Payroll, monkeypatch: pytest.M
         payroll.add("ann 1", "ann 2", "bob 1")
         wait_until(lambda: payroll.j.cursor("wages") >= payroll.positions["bob 1"])
 
-    assert row_key.calls == []
+    # If its own save collides with a worker's, the consumer looks for resolutions. That only reads.
+    assert [call for call in row_key.calls if call[0] != RESOLVED_EVENTS] == []
 
 
 @pytest.mark.parametrize("reader", READERS)
