@@ -24,5 +24,9 @@ def append_line(path: pathlib.Path, value: object) -> None:
 
 
 def read_lines(path: pathlib.Path) -> list[Any]:
-    """Return the decoded lines, or an empty list if the file does not exist."""
-    return [msgspec.json.decode(line) for line in path.read_bytes().splitlines()] if path.exists() else []
+    """Return the decoded complete lines, or an empty list if the file does not exist."""
+    if not path.exists():
+        return []
+    # A write that crosses the end of a page becomes visible in two steps, so the last line may still lack its end.
+    *lines, _unfinished = path.read_bytes().split(b"\n")
+    return [msgspec.json.decode(line) for line in lines]
