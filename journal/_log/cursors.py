@@ -86,8 +86,8 @@ def _decode_if_intact(stored: _storage.Row | None) -> CursorRow | None:
 
 def is_corrupt(reader: _storage.Reader, name: str) -> bool:
     """Return whether a cursor's row cannot be read, or a corrupt row may be the cursor's."""
-    key = cursor_key(name)
-    rows = reader.scan(key, key + b"\x00", 1)  # Unlike `get`, a scan returns a row whose checksum is wrong.
+    low, high = _storage.key_range(cursor_key(name))
+    rows = reader.scan(low, high, 1)  # Unlike `get`, a scan returns a row whose checksum is wrong.
     return any(_decode_if_intact(row) is None for row in rows)
 
 
