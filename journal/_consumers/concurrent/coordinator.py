@@ -325,10 +325,13 @@ class Coordinator:
     # Saving and waiting
 
     def _save(self) -> Steps[None]:
-        before = self._cursor.row.cursor
+        # Don't compare the rows before and after. The save may find that a worker has moved the cursor, and that move
+        # belongs in the line with the worker's outcomes, which we haven't counted yet.
+        saved = self._cursor.row.cursor
+        moves_cursor = self._scheduler.settled_through(saved) > saved
         has_saved_actions = yield from self._saver.save()
         self._has_cursor_changed = has_saved_actions  # Even the walk's own actions move the fence.
-        yield from self._log_counts(has_moved=self._cursor.row.cursor != before)
+        yield from self._log_counts(has_moved=moves_cursor)
 
     def _log_counts(self, *, has_moved: bool) -> Steps[None]:
         cursor, counts = self._cursor, self._settler.take_counts()

@@ -163,6 +163,22 @@ def test_progress_is_saved_and_logged_while_an_event_runs(bank: Bank, state: str
     assert sum(line.values["ran"] for line in bank.log.named("recovery_settled")) == len(bank.sent)
 
 
+@pytest.mark.parametrize("facade", ["sync"], indirect=True)  # The worker must be held in a thread of its own.
+def test_save_that_is_found_before_its_worker_has_ended_is_logged_once(bank: Bank, races: Races) -> None:
+    bank.save_every(0.002)
+    first = bank.hold("ann charge")
+    position = bank.append("ann charge")
+    races.before(Workers, "_hand_back", bank.give_it_time)
+    with bank.consumer(concurrency=2):
+        second = bank.start_slow("bob charge")
+        first.open()
+        wait_until(lambda: bank.log.named("recovery_settled"))
+        line = bank.log.named("recovery_settled")[0]
+        second.open()
+
+    assert (line.values["cursor"], line.values["ran"]) == (position, 1)
+
+
 def test_round_that_never_waits_saves_its_progress(bank: Bank) -> None:
     bank.save_every(0)
     first, second, last = (bank.append(each) for each in ("ann login", "bob login", "cat login"))
