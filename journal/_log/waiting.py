@@ -1,4 +1,4 @@
-"""Waiting for new records and events. A waiting call also drains the outbox, whose entries would become events."""
+"""Waiting for new records and events. A wait for events also drains the outbox, whose entries would become events."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ ANY_EVENT: Final = b"\xffevent"
 """The key of a `Watch` for the events of all streams. No row has it."""
 
 
-def wait(ctx: Context, hooks: Hooks, after: int) -> Steps[Cursor]:
+def wait(ctx: Context, after: int) -> Steps[Cursor]:
     """Return the head once it is past `after`."""
-    position = yield from _drained_head(ctx, hooks, after)
+    position = yield from Read(partial(log_streams.check_in_log, cursor=after))
     while position <= after:
-        yield from wait_or_drain(ctx, hooks, Watch(keys=(ANY_RECORD,), after=position))
+        yield from ctx.wait(Watch(keys=(ANY_RECORD,), after=position))
         position = yield from Read(head)
     return Cursor(position)
 
