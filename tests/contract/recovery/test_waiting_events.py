@@ -13,10 +13,11 @@ import journal
 from journal import Accepted, Committed, Intent, Journal, NotPerformed, RetryAfter, errors
 from journal._consumers.concurrent.saver import Saver
 from journal._consumers.progress import deferred
+from journal._consumers.progress.cursor_rows import CursorView
 from journal._consumers.repairs.known_actions import KnownActions
 from journal._format.tables import DEFERRED_EVENTS, FAILED_EVENTS, RESOLVED_EVENTS, WAITING
 from journal._log.cursors import cursor_key, read_row
-from journal._storage import encode, scan_all
+from journal._storage import Write, encode, scan_all
 from journal._support.times import to_datetime
 from recovery.halts import Halts
 from tests.contract.recovery.payroll import BY, HOUR, QUICK, Declined, Payroll
@@ -48,15 +49,20 @@ def finish(payroll: Payroll, reader: str, **options: Any) -> None:
 
 def test_healthy_consumer_writes_no_rows(payroll: Payroll, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("recovery.scheduling.scheduler.SLOW_SECONDS", HOUR)
-    monkeypatch.setattr(deferred, "row_key", row_key := Stub(WAITING))
+    written: set[bytes] = set()
+    new_write = CursorView._write
+
+    def record(*arguments: Any) -> Write:
+        write = new_write(*arguments)
+        written.update(key for key, _ in write.rows)
+        return write
+
+    monkeypatch.setattr(CursorView, "_write", record)
     with payroll.consumer():
-        payroll.catch_up()
-        row_key.calls.clear()
         payroll.add("ann 1", "ann 2", "bob 1")
         wait_until(lambda: payroll.j.cursor("wages") >= payroll.positions["bob 1"])
 
-    # If its own save collides with a worker's, the consumer looks for resolutions. That only reads.
-    assert [call for call in row_key.calls if call[0] != RESOLVED_EVENTS] == []
+    assert written == {cursor_key("wages")}
 
 
 @pytest.mark.parametrize("reader", READERS)
