@@ -327,8 +327,7 @@ class Coordinator:
     def _save(self) -> Steps[None]:
         # Don't compare the rows before and after. The save may find that a worker has moved the cursor, and that move
         # belongs in the line with the worker's outcomes, which we haven't counted yet.
-        saved = self._cursor.row.cursor
-        moves_cursor = self._scheduler.settled_through(saved) > saved
+        moves_cursor = self._saver.moves_cursor()
         has_saved_actions = yield from self._saver.save()
         self._has_cursor_changed = has_saved_actions  # Even the walk's own actions move the fence.
         yield from self._log_counts(has_moved=moves_cursor)

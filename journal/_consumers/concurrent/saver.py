@@ -99,6 +99,11 @@ class Saver:
         """Return whether `save` would write anything."""
         return self._has_progressed() or bool(self._scheduler.changed_failures or self._resolutions or self._leftovers)
 
+    def moves_cursor(self) -> bool:
+        """Return whether `save` would advance the cursor."""
+        saved = self._cursor.row.cursor
+        return self._scheduler.settled_through(saved) > saved
+
     def is_due(self) -> bool:
         """Return whether to save now, although there is other work."""
         if self._is_urgent or len(self._scheduler.changed_deferrals) >= deferred.ROWS_PER_COMMIT:
@@ -148,7 +153,7 @@ class Saver:
         scheduler, row = self._scheduler, self._cursor.row
         if scheduler.changed_deferrals or self._results or scheduler.read_through > row.last_read:
             return True
-        return scheduler.settled_through(row.cursor) > row.cursor
+        return self.moves_cursor()
 
     def _next_row(self) -> CursorRow:
         scheduler, row = self._scheduler, self._cursor.row
