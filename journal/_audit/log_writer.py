@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import inspect
 import logging
 from collections.abc import Callable, Mapping, MutableMapping
@@ -12,6 +11,7 @@ from typing import Any, Final
 
 from journal._audit.log_lines import UNTRUSTED_FIELDS, format_fields, format_untrusted, key_fields
 from journal._codec.keys import encode_key, encoded_key_text
+from journal._core.validation import check_accepts
 from journal._effects.after_restore.changes import digest_of
 from journal._effects.ledger import OWNER_DEAD, idempotency_key
 from journal._format.records import (
@@ -56,8 +56,9 @@ class EventLog:
     """The log of one handle. Exceptions from the logger are ignored, so that they cannot fail or repeat an effect."""
 
     def __init__(self, logger: Any, journal_id: str, *, is_durable: bool = False) -> None:
-        self._must_check_setup = is_durable and logger is None
         logger = logging.getLogger("journal") if logger is None else logger
+        self._watched = logger if is_durable and isinstance(logger, logging.Logger) else None  # until we have warned
+        self._is_first_write = True
         self.is_enabled: Callable[[int], bool] = logger.isEnabledFor if isinstance(logger, _STANDARD) else bool
         self._logger = structured(logger)
         self._journal_id = journal_id
@@ -94,11 +95,14 @@ class EventLog:
         `ids_of` returns the trace IDs for the encoded key of an effect or step.
         """
         records = receipt.write.records
-        # This waits for a write, because a service may configure its logging after it has opened the journal.
-        if self._must_check_setup and records:
-            self._must_check_setup = False
-            self._warn_if_structlog_is_bypassed()
-        if not self.is_enabled(logging.INFO):
+        is_enabled = self.is_enabled(logging.INFO)
+        if self._watched is not None and records:
+            # A service may configure its logging after it has opened the journal, and a migration may do so again
+            # later. The full check takes too long for every write, so it is only repeated if that has lost a line.
+            is_lost_by_setup = not is_enabled and bool(logging.root.handlers)
+            if self._is_first_write or is_lost_by_setup:
+                self._warn_if_lines_are_dropped(self._watched)
+        if not is_enabled:
             for record in records:
                 if type(record) is StoredEffectEvent and record.phase is not INTENT and record.phase is not ACCEPTED:
                     break
@@ -124,14 +128,21 @@ class EventLog:
             fields["kind"] = kind_of(record)
             self._write(level, event, {"journal_id": self._journal_id, "position": position}, fields)
 
-    def _warn_if_structlog_is_bypassed(self) -> None:
-        """Warn if the lines are dropped in a program that has configured structlog, and probably expects them there."""
-        if import_structlog().is_configured() and _drops_info():
+    def _warn_if_lines_are_dropped(self, logger: logging.Logger) -> None:
+        """Warn once if the lines are dropped in a program that has configured its logging, and so may expect them."""
+        self._is_first_write = False
+        is_configured = logger.hasHandlers() or import_structlog().is_configured()
+        is_kept = logger.isEnabledFor(logging.INFO) and _has_info_handler(logger)
+        if is_configured and not is_kept:
+            self._watched = None
             reason = (
-                "the standard logger 'journal' drops INFO lines, which audits and restores need; "
-                "pass logger=structlog.get_logger(), or call logging.basicConfig(level=logging.INFO)"
+                f"the standard logger {logger.name!r} drops INFO lines, which audits and restores need; "
+                "pass logger=structlog.get_logger(), or call logging.basicConfig(level=logging.INFO). "
+                "If you run Alembic in this process, don't let its env.py call fileConfig"
             )
-            self.emit("warning", "logs_dropped", reason=reason)
+            # `logging.config.fileConfig` disables the loggers that exist, which would drop this warning too.
+            output = logging.root if logger.disabled else logger
+            EventLog(output, self._journal_id).emit("warning", "logs_dropped", reason=reason)
 
     def _effect_fields(
         self, record: StoredEffectEvent, seconds: float | None, ids: Mapping[str, str]
@@ -207,12 +218,6 @@ def _describe(record: LogRecord) -> tuple[str, str, dict[str, Any]]:
     raise AssertionError(f"{type(record).__name__} is never appended")
 
 
-def _drops_info() -> bool:
-    """Return whether the default logger discards info events."""
-    logger = logging.getLogger("journal")
-    return not (logger.isEnabledFor(logging.INFO) and _has_info_handler(logger))
-
-
 def _has_info_handler(logger: logging.Logger) -> bool:
     if any(handler.level <= logging.INFO for handler in logger.handlers):
         return True
@@ -240,8 +245,7 @@ def check_logger(logger: Any) -> None:
 
 def _accepts_events(method: Callable[..., Any]) -> bool:
     try:
-        with contextlib.suppress(ValueError):  # A method that is written in C may have no signature.
-            inspect.signature(method, follow_wrapped=False).bind("event", any_field=None)
+        check_accepts(method, "event", any_field=None)
     except TypeError:
         return False
     return not inspect.iscoroutinefunction(method)

@@ -460,15 +460,60 @@ def test_first_write_warns_if_structlog_is_configured_but_not_passed(
     assert "logger=structlog.get_logger()" in message
 
 
-@pytest.mark.usefixtures("default_structlog")
-@pytest.mark.parametrize("setup", ["bypassed", "no structlog", "own logger", "info enabled", "in memory"])
-def test_only_bypassed_structlog_gets_a_warning(tmp_path: Path, caplog: pytest.LogCaptureFixture, setup: str) -> None:
-    if setup != "no structlog":
-        structlog.configure()
-    if setup == "info enabled":
-        caplog.set_level(logging.INFO)
-    logger = logging.getLogger("shop") if setup == "own logger" else None
-    with journal.open(":memory:" if setup == "in memory" else tmp_path, logger=logger) as j:
-        j.append("orders", 1, op_id="1")
+LOGGING_SERVICE = """
+import io, logging, logging.config
+import journal, structlog
 
-    assert ("logs_dropped" in caplog.text) == (setup == "bypassed")
+ALEMBIC_INI = '''
+[loggers]
+keys = root
+[handlers]
+keys = console
+[formatters]
+keys =
+[logger_root]
+level = WARNING
+handlers = console
+[handler_console]
+class = StreamHandler
+args = (sys.stderr,)
+'''
+
+def migrate(**options):
+    logging.config.fileConfig(io.StringIO(ALEMBIC_INI), **options)
+
+location, logger = "journal", None
+{before}
+with journal.open(location, logger=logger) as j:
+    j.append("orders", 1, op_id="1")
+    {later}
+    j.append("orders", 2, op_id="2")
+    j.append("orders", 3, op_id="3")
+"""
+KEEP_INFO = "logging.basicConfig(level=logging.INFO)"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "before, later, warnings",
+    [
+        ("", "", 0),
+        (KEEP_INFO, "", 0),
+        ("logging.basicConfig(); location = ':memory:'", "", 0),
+        ("logging.basicConfig(); logger = structlog.get_logger()", "", 0),
+        ("logging.basicConfig()", "", 1),
+        ("logging.basicConfig(); logger = logging.getLogger('shop')", "", 1),
+        (f"{KEEP_INFO}; logging.root.handlers[0].setLevel(logging.WARNING)", "", 1),
+        ("migrate()", "", 1),
+        (KEEP_INFO, "migrate()", 1),
+        (KEEP_INFO, "migrate(disable_existing_loggers=False)", 1),
+    ],
+)
+def test_configuration_that_drops_the_lines_gets_one_warning(
+    tmp_path: Path, before: str, later: str, warnings: int
+) -> None:
+    command = [sys.executable, "-c", LOGGING_SERVICE.format(before=before, later=later)]
+
+    service = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True)
+
+    assert service.stderr.count("logs_dropped") == warnings

@@ -7,8 +7,7 @@ two workers race. `journal._commands.endings` describes these records.
 
 from __future__ import annotations
 
-import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, Literal
 
@@ -18,12 +17,13 @@ from journal import _storage, errors
 from journal._codec.keys import check_name, encode_key, encoded_key_text
 from journal._commands import endings, execution
 from journal._core import holds, requests
-from journal._core.validation import check_function
+from journal._core.validation import check_accepts, check_function
 from journal._effects.steps import step_row_keys
 from journal._format.records import COMMAND_KEY_PART, REFUSAL_KEY_PART, RestoredRow, StepRecord
+from journal._log import outbox
 from journal._log.hooks import Hooks
 from journal._log.metadata import trace_ids
-from journal._support.marks import HELD_BY_RESTORE, UNHANDLED_REFUSAL, add_mark, has_mark
+from journal._support.marks import UNHANDLED_REFUSAL, add_mark
 from journal._support.redaction import error_text, split_error
 from journal._support.sizes import OP_ID_BYTES_MAX
 from journal.values import Committed
@@ -245,7 +245,7 @@ class ConsumerCommand:
 def _check_arguments(item: Execute) -> None:
     """Raise `TypeError` unless a command accepts its arguments. In its turn, earlier effects would already have run."""
     try:
-        inspect.signature(item.command, follow_wrapped=False).bind("tx", *item.arguments)
+        check_accepts(item.command, "tx", *item.arguments)
     except TypeError as error:
         problem = f"command {item.command.__qualname__} can't take a transaction and the arguments of its Execute"
         raise TypeError(f"{problem}: {error}") from None
