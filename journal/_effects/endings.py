@@ -62,7 +62,7 @@ def release(
         return (yield from after_conflict(progress.call, started, reason, error, ACCEPTED if has_happened else None))
     text = str(error) if isinstance(error, ValueRejectedError) else error_text(error, progress.call.ctx.redact)
     retry_at = None
-    awaits_lookup = reason == ledger.UNCONFIRMED and progress.call.intent.reconcile is not None
+    awaits_lookup = reason == ledger.UNCONFIRMED and progress.call.lookup is not None
     if awaits_lookup:  # No lookup can confirm it before the grace period has ended.
         retry_at = to_due_datetime(released.record.at + released.record.grace)
     raise EffectUnresolvedError(progress.call.key, reason, record_of(released), text, advice, retry_at) from error

@@ -3,12 +3,20 @@
 from __future__ import annotations
 
 from concurrent.futures import CancelledError
-from typing import Literal
+from typing import Final, Literal
 
 from journal._support.marks import AFTER_ACTION, CALLER_REFUSED, UNSENT, has_mark, is_misuse, is_nested
 from journal.errors import JournalError, NotPerformed, RetryAfter
 
 FailureKind = Literal["permanent", "not-performed"]
+
+_TURNED_AWAY_STATUSES: Final = (401, 407, 408, 409, 429)
+"""The HTTP statuses of a request that doesn't get the outcome which is stored under its idempotency key.
+
+A provider checks the credentials and the rate limit before the key, and answers 409 while the first request is running.
+"""
+_CHAINED_ERRORS_MAX: Final = 10
+"""More than any application wraps around a response. Explicit causes can form a cycle."""
 
 
 def classify(
@@ -39,3 +47,20 @@ def is_negative_answer(error: BaseException) -> bool:
     That is true for the lookup's own `NotPerformed`, but not for `RetryAfter`.
     """
     return isinstance(error, NotPerformed) and not isinstance(error, RetryAfter) and not is_nested(error)
+
+
+def is_turned_away(error: BaseException) -> bool:
+    """Return whether an exception was raised for an HTTP response that says nothing about earlier attempts.
+
+    For example, `run` may turn every 4xx status into its own `Declined`. The errors of httpx and requests, and so of
+    most SDKs, have the response as an attribute.
+    """
+    link: BaseException | None = error
+    for _ in range(_CHAINED_ERRORS_MAX):
+        if link is None:
+            break
+        response = getattr(link, "response", None)
+        if getattr(response, "status_code", None) in _TURNED_AWAY_STATUSES:
+            return True
+        link = link.__context__ or link.__cause__
+    return False

@@ -20,6 +20,10 @@ from journal._storage import Receipt
 from journal._support.sizes import TEXT_CHARS_MAX
 from journal.errors import EffectConflictError
 
+_EXPLANATIONS: Final = {
+    UNWANTED: "give_up_if returned True",
+    OUT_OF_TIME: "it has failed for longer than give_up_after",
+}
 _GAVE_UP_BEFORE_RESTORE: Final = (
     "the old logs show that it gave up, and its key doesn't tell whether that was for this event. If it was, park this "
     "event, and finish any compensation by hand. Otherwise, give this event's effect a key of its own"
@@ -53,6 +57,8 @@ def _find_cause(call: EffectCall, state: State | None) -> Steps[GiveUpCause | No
             return None
     if call.is_held:  # Its stream may still lack the request that keeps it wanted, and giving up can't be taken back.
         return None
+    if state is not None and ledger.is_open(state) and call.is_settled_by_repeat(state.record):
+        return None  # The repeat takes the place of a lookup, and only the provider's answer can end the doubt.
     # The condition comes first, so that a handler can always tell a cancellation from a provider that is down.
     if call.is_unwanted is not None and (yield from call.is_unwanted()):
         return UNWANTED
@@ -98,9 +104,7 @@ def record(
 
 def describe(cause: GiveUpCause, state: State | None) -> str:
     """Return the `error` of the record with which an effect gives up."""
-    if cause == UNWANTED:
-        return f"{UNWANTED}: give_up_if returned True"
-    text = f"{OUT_OF_TIME}: it has failed for longer than give_up_after"
+    text = f"{cause}: {_EXPLANATIONS[cause]}"
     if state is None or not state.record.error:
         return text
     return f"{text} (last error: {state.record.error})"[:TEXT_CHARS_MAX]

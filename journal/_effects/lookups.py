@@ -84,11 +84,11 @@ def _ask(lookup: Lookup) -> Steps[State | None]:
     if must_start_grace and _delays_every_answer(progress):
         yield _start_grace(lookup)
         return None
-    if call.intent.reconcile is None:
+    if call.lookup is None:
         return (yield from _not_found(lookup, None))
 
     progress.has_called = True
-    request = Reconcile(call.intent.reconcile, attempt.record, call.options.reconcile_timeout)
+    request = Reconcile(call.lookup, attempt.record, call.options.reconcile_timeout)
     answer = denial = None
     try:
         answer = yield request
@@ -165,7 +165,7 @@ def _not_found(lookup: Lookup, denial: Exception | None) -> Steps[State | None]:
     has_no_answer = denial is None or ledger.has_succeeded(attempt.record)
     if has_no_answer and _may_repeat(lookup):
         return (yield from _repeat(lookup))
-    may_wait = progress.call.intent.reconcile is not None or progress.give_up_cause is not None
+    may_wait = progress.call.lookup is not None or progress.give_up_cause is not None
     needs_grace = may_wait and _needs_grace(lookup, denial)
     if needs_grace:
         due_at = yield from probes.quiet_after_restore(lookup)
@@ -210,7 +210,7 @@ def _delays_every_answer(progress: Progress) -> bool:
     # Once an effect has given up, a later event may undo it. That must not overtake a request that is still on its way.
     if progress.give_up_cause is not None:
         return True
-    return progress.call.ctx.uncertain_after_grace and progress.call.intent.reconcile is not None
+    return progress.call.ctx.uncertain_after_grace and progress.call.lookup is not None
 
 
 def _needs_grace(lookup: Lookup, denial: Exception | None) -> bool:
@@ -244,7 +244,8 @@ def _record_not_performed(lookup: Lookup, denial: Exception | None) -> Steps[Sta
     text = None if denial is None else error_text(denial, ctx.redact)
     failed = follow(attempt, FAILED, ctx.now(), VIA_RECONCILE, reason="not-performed", error=text)
     if progress.call.can_give_up:  # The caller decides again, because the lookup may have taken long.
-        yield from lookup_outcomes.record(lookup, failed)
+        # Giving up quotes this record's error. The attempt's says what is wrong, unlike the lookup's "no such charge".
+        yield from lookup_outcomes.record(lookup, msgspec.structs.replace(failed, error=attempt.record.error or text))
         return None
     intent = intents.new_event(progress, Row(b"", PRECEDING, failed))
     yield from intents.record(progress, lookup.state, [failed, intent])

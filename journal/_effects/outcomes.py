@@ -14,7 +14,7 @@ from journal._core.requests import (
 from journal._core.validation import describe_mistake, has_skipped_body
 from journal._effects import endings, handlers, intents, ledger
 from journal._effects.calls import EffectCall, Progress
-from journal._effects.evidence import classify
+from journal._effects.evidence import classify, is_turned_away
 from journal._effects.ledger import OUTCOME, State, advance, follow
 from journal._effects.reading import has_lost_success
 from journal._format.records import (
@@ -90,9 +90,13 @@ def record_failure(progress: Progress, started: State, error: Exception) -> Step
     except Exception as read_error:  # noqa: BLE001 - chained
         return (yield from endings.after_failed_commit(progress, started, None, read_error))
 
-    may_have_happened = started.record.may_have_happened or not did_nothing
     is_permanent = reason == "permanent"
-    can_check_failure = is_permanent and may_have_happened and call.intent.reconcile is not None
+    # Check the key's age now that the answer has come. If the key has expired meanwhile, the provider may have taken
+    # this attempt for a new request, and its answer then says nothing about the earlier ones.
+    settles_earlier_attempts = is_permanent and call.is_settled_by_repeat(started.record)
+    is_earlier_attempt_open = started.record.may_have_happened and not settles_earlier_attempts
+    may_have_happened = is_earlier_attempt_open or not did_nothing
+    can_check_failure = is_permanent and may_have_happened and call.lookup is not None
     # An earlier attempt may have succeeded without a response, and the provider may have rejected this one as its
     # duplicate. Let a lookup decide, or we would record a permanent failure for an effect that has happened.
     if can_check_failure:
@@ -131,8 +135,10 @@ def _may_hide_success(call: EffectCall, started: State, reason: str, error: Exce
     if not started.record.may_have_happened:
         return False
     is_listed_as_permanent = reason != "run-failed" and isinstance(error, call.options.permanent)
-    can_be_checked = call.intent.reconcile is not None
+    can_be_checked = call.lookup is not None
     if (is_listed_as_permanent or can_be_checked) and has_mark(error, INCONCLUSIVE):
+        return True
+    if is_listed_as_permanent and call.intent.reconcile == "repeat" and is_turned_away(error):
         return True
     if not call.ctx.store.is_restored:
         return False

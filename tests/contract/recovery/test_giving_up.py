@@ -129,6 +129,18 @@ def test_condition_sees_a_cancellation_that_waits_in_the_outbox(empty_postgres_j
     assert badges.sent == []
 
 
+@pytest.mark.parametrize("trouble, error", [("down", "connection refused"), ("hung", "TimeoutError: no answer")])
+def test_unwanted_effect_keeps_the_error_of_its_last_attempt(badges: Badges, trouble: str, error: str) -> None:
+    end_after(badges, trouble)
+    badges.wait(GRACE)
+
+    badges.recover()
+
+    with pytest.raises(EffectFailedError, match=f"give_up_if returned True .last error: .*{error}") as raised:
+        badges.j.result(grant_key())
+    assert raised.value.error_type == "Unwanted"
+
+
 def test_effect_is_not_sent_if_it_becomes_unwanted_during_its_lookup(badges: Badges) -> None:
     def slow_lookup() -> None:
         badges.end()

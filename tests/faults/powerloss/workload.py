@@ -73,6 +73,7 @@ class Service:
             if intent.reconcile is None:
                 proof = self._journal.run_effect(intent.key, intent.run)
             else:
+                assert intent.reconcile != "repeat"
                 outcome = self._journal.effect(intent.key, run=intent.run, reconcile=intent.reconcile)
                 proof = outcome.proof if isinstance(outcome, journal.Accepted) else None
             if proof is not None:

@@ -372,3 +372,88 @@ def test_expired_credentials_after_a_successful_request_do_not_repeat_it(
         j.effect("charge", run=charge_and_fetch_receipt, permanent=http.Rejected)
     assert j.effect("charge", run=charge_and_fetch_receipt, permanent=http.Rejected) == Uncertain()
     assert len(server.keys) == 1
+
+
+class Declined(Exception):
+    pass
+
+
+class RepeatingShop:
+    """Charges at a bank without a lookup, and undoes the order if the charge fails for good."""
+
+    def __init__(self, j: Journal, charge: Callable[[], str], permanent: type[Exception]) -> None:
+        self._j = j
+        self.undo = Stub(None)
+        self._charge = Intent(
+            "charge",
+            charge,
+            reconcile="repeat",
+            idempotent=DAY,
+            permanent=permanent,
+            on_permanent_failure=lambda error: [Intent("undo", self.undo, idempotent=False)],
+        )
+        j.append("orders", 1, op_id="a")
+
+    def work(self, calls: int) -> None:
+        for _ in range(calls):
+            self._j.recover("orders", intents=lambda _: [self._charge])
+
+
+def declining_every_4xx(charge: Charge) -> str:
+    try:
+        return charge()
+    except httpx.HTTPStatusError as error:
+        if error.response.is_client_error:
+            raise Declined from None
+        raise
+
+
+@pytest.mark.parametrize("status", [401, 407, 408, 409])
+def test_own_exception_for_a_repeat_that_was_turned_away_is_no_answer(
+    j: Journal, server: Server, charge: Charge, status: int
+) -> None:
+    shop = RepeatingShop(j, partial(declining_every_4xx, charge), Declined)
+    server.script = [503, status, 200]
+
+    shop.work(calls=3)
+
+    assert (j.result("charge"), shop.undo.count) == ("paid", 0)
+
+
+@on_lmdb
+@pytest.mark.parametrize("status", [401, 429])
+def test_repeat_that_was_turned_away_is_no_answer_without_the_helper(j: Journal, server: Server, status: int) -> None:
+    def charge() -> str:
+        httpx.post(server.url, json=1, verify=TLS, trust_env=False).raise_for_status()
+        return "paid"
+
+    shop = RepeatingShop(j, partial(declining_every_4xx, charge), Declined)
+    server.script = [503, status, 200]
+
+    shop.work(calls=3)
+
+    assert (j.result("charge"), shop.undo.count) == ("paid", 0)
+
+
+@on_lmdb
+@pytest.mark.parametrize("script", [[503, 402], [503, 422], [401]], ids=str)
+def test_own_exception_for_a_decline_is_final(j: Journal, server: Server, charge: Charge, script: list[Any]) -> None:
+    shop = RepeatingShop(j, partial(declining_every_4xx, charge), Declined)
+    server.script = list(script)
+
+    shop.work(calls=3)
+
+    assert (len(server.keys), shop.undo.count) == (len(script), 1)
+
+
+@on_lmdb
+@pytest.mark.parametrize("status, undo_count", [(402, 1), (401, 0), (404, 0)])
+def test_only_a_402_answers_a_repeat_if_every_rejection_is_permanent(
+    j: Journal, server: Server, charge: Charge, status: int, undo_count: int
+) -> None:
+    shop = RepeatingShop(j, charge, http.Rejected)
+    server.script = [503, status, 200]
+
+    shop.work(calls=3)
+
+    assert shop.undo.count == undo_count

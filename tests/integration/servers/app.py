@@ -57,6 +57,7 @@ async def pay(name: str, cents: int, within: float | None = None) -> dict[str, A
     assert charge.reconcile is not None
     try:
         async with asyncio.timeout(within):
+            assert charge.reconcile != "repeat"
             outcome = await a.effect(charge.key, run=charge.run, reconcile=charge.reconcile)
     except asyncio.CancelledError:
         record_event("cancelled", name=name)

@@ -66,7 +66,7 @@ def pay(j: journal.Journal, name: str, cents: int) -> dict[str, Any]:
     committed = j.append(STREAM, Payment(name, cents), op_id=name)
     assert isinstance(committed, Committed)
     [charge] = intents(committed)
-    assert charge.reconcile is not None
+    assert callable(charge.reconcile)
     outcome = j.effect(charge.key, run=charge.run, reconcile=charge.reconcile)
     assert isinstance(outcome, Accepted)
     return {"pid": os.getpid(), "position": committed.position, "proof": outcome.proof, "via": outcome.via}

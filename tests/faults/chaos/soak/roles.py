@@ -187,6 +187,7 @@ def settle(caller: Caller, j: Journal, committed: Committed) -> None:
         if intent.reconcile is None:
             message = j.run_effect(intent.key, intent.run)
         else:
+            assert intent.reconcile != "repeat"
             outcome = j.effect(intent.key, run=intent.run, reconcile=intent.reconcile)
             message = outcome.proof if isinstance(outcome, Accepted) else None
     except (JournalBusyError, EffectInFlightError, EffectUnresolvedError) as error:
@@ -233,6 +234,7 @@ async def settle_in_task(caller: Caller, a: AsyncJournal, committed: Committed) 
         if intent.reconcile is None:
             message = await a.run_effect(intent.key, run)
         else:
+            assert intent.reconcile != "repeat"
             outcome = await a.effect(intent.key, run=run, reconcile=intent.reconcile)
             message = outcome.proof if isinstance(outcome, Accepted) else None
     except (JournalBusyError, EffectInFlightError, EffectUnresolvedError) as error:

@@ -163,6 +163,7 @@ class Service:
         if intent.reconcile is None:
             message = j.run_effect(intent.key, intent.run)
         else:
+            assert intent.reconcile != "repeat"
             outcome = j.effect(intent.key, run=intent.run, reconcile=intent.reconcile)
             message = outcome.proof if isinstance(outcome, Accepted) else None
         self.workspace.acknowledge("settle", key_text(key_of(committed)), message)

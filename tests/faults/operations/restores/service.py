@@ -192,6 +192,7 @@ class Service:
             if intent.idempotent:
                 self.j.run_effect(intent.key, run=intent.run)
             else:
+                assert intent.reconcile != "repeat"
                 self.j.effect(intent.key, run=intent.run, reconcile=intent.reconcile)
 
 
