@@ -4,9 +4,9 @@ Each request carries its effect's idempotency key as metadata. The lookups list
 Stripe's records, because its search API can miss a recent one.
 """
 
-import asyncio
 import os
 
+import httpx
 import stripe
 
 from journal import NotPerformed, current_attempt
@@ -15,6 +15,9 @@ from journal import NotPerformed, current_attempt
 CANNOT_PAY = (stripe.CardError, stripe.InvalidRequestError)
 # Stripe did nothing, and the same request may work later.
 TRY_AGAIN = (stripe.AuthenticationError, stripe.RateLimitError)
+# A request may wait for the pool, the connection and TLS before it is sent.
+TIMEOUTS = httpx.Timeout(30, pool=5, connect=5)
+SECONDS_TO_SEND = 15
 
 
 def configure() -> None:
@@ -22,16 +25,17 @@ def configure() -> None:
     stripe.api_base = os.environ.get("STRIPE_URL", "http://localhost:8420")
     stripe.api_key = os.environ.get("STRIPE_KEY", "sk_test_tickets")
     stripe.max_network_retries = 0  # The journal decides when a retry is safe.
+    stripe.default_http_client = stripe.HTTPXClient(timeout=TIMEOUTS)
 
 
 async def create_charge(customer: str, cents: int) -> str:
-    async with deadline():
-        charge = await stripe.Charge.create_async(
-            customer=customer,
-            amount=cents,
-            currency="eur",
-            metadata={"key": current_attempt().idempotency_key},
-        )
+    check_time_remains()
+    charge = await stripe.Charge.create_async(
+        customer=customer,
+        amount=cents,
+        currency="eur",
+        metadata={"key": current_attempt().idempotency_key},
+    )
     return charge.id
 
 
@@ -44,11 +48,11 @@ async def find_charge(customer: str) -> str:
 
 
 async def create_refund(charge: str) -> str:
-    async with deadline():
-        refund = await stripe.Refund.create_async(
-            charge=charge,
-            metadata={"key": current_attempt().idempotency_key},
-        )
+    check_time_remains()
+    refund = await stripe.Refund.create_async(
+        charge=charge,
+        metadata={"key": current_attempt().idempotency_key},
+    )
     return refund.id
 
 
@@ -65,9 +69,8 @@ def is_from_this_effect(record: stripe.Charge | stripe.Refund) -> bool:
     return key == current_attempt().idempotency_key
 
 
-def deadline() -> asyncio.Timeout:
+def check_time_remains() -> None:
     """Keep the promise of `run_timeout`, which is to send nothing after it."""
     seconds = current_attempt().remaining
-    if seconds is not None and seconds <= 0:
+    if seconds is not None and seconds < SECONDS_TO_SEND:
         raise NotPerformed("too late to send the request")
-    return asyncio.timeout(seconds)
