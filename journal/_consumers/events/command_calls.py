@@ -85,6 +85,7 @@ class ConsumerCommand:
         self._ending_rows = [*step_row_keys(self.encoded_key), *step_row_keys(self._refusal_key)]
         self._status: EffectEnding | Unsettled | None = None  # as it was last read
         self._restore_row: _storage.Row | None = None  # read together with the status
+        self._has_outbox_entries = False  # likewise
 
     def repeats(self, first: object) -> bool:
         other = first._call if isinstance(first, ConsumerCommand) else None  # noqa: SLF001 - our own class
@@ -96,8 +97,7 @@ class ConsumerCommand:
         return True
 
     def read_status(self) -> requests.Steps[EffectEnding | Unsettled]:
-        keys = [_storage.RESTORED_KEY, *self._ending_rows]
-        self._restore_row, *rows = yield from requests.Read(lambda reader: reader.get(keys))
+        self._restore_row, *rows = yield from requests.Read(self._read_rows)
         self._status = self._status_from(*rows)
         return self._status
 
@@ -115,6 +115,14 @@ class ConsumerCommand:
 
     def withdraw(self) -> requests.Steps[None]:
         yield from ()  # Nothing is committed in advance.
+
+    def _read_rows(self, reader: _storage.Reader) -> Sequence[_storage.Row | None]:
+        """Read the restore and the command's endings. In the same round trip, note whether the outbox has entries."""
+        keys = [_storage.RESTORED_KEY, *self._ending_rows]
+        if self._ctx.drains_outbox:
+            reader = _storage.read_ahead(reader, lambda each: each.get(keys), outbox.has_entries)
+            self._has_outbox_entries = outbox.has_entries(reader)
+        return reader.get(keys)
 
     def _status_from(
         self,
@@ -165,11 +173,12 @@ class ConsumerCommand:
         self._call.ending = self._ending(self.encoded_key)
         self._call.was_lost = logged == "succeeded"
         try:
+            yield from self._drain_outbox()
             yield from self._call.settle()
         except errors.Refused as refusal:
             return (yield from self._after_refusal(refusal, has_succeeded_before=logged == "succeeded"))
         except errors.JournalBusyError as error:
-            if not has_mark(error, HELD_BY_RESTORE):
+            if error.stream is None:  # Otherwise a timer, an entry or a hold blocks only one stream.
                 raise
             return self._failed(error)
         except requests.CallbackError as wrapper:
@@ -179,6 +188,18 @@ class ConsumerCommand:
         except (errors.SequenceConflictError, errors.IdentityConflictError, errors.EffectPrunedError) as error:
             return self._failed(error)
         return EffectEnding("ran")
+
+    def _drain_outbox(self) -> requests.Steps[None]:
+        """Append the enqueued events, or raise `JournalBusyError` if one of the event's stream has to wait.
+
+        The application may have enqueued a cancellation while the previous effect ran. If the command went first, it
+        would confirm an order that the customer has cancelled, and the cancellation would be refused.
+        """
+        self._call.undrained = set()
+        if self._has_outbox_entries:
+            self._call.undrained = yield from outbox.drain_or_hold(self._ctx, self._call.hooks)
+        if self._event.stream in self._call.undrained:
+            raise outbox.undrained_error(self._ctx, self._event.stream, "this command")
 
     def _waiting_for_restore(self) -> EffectEnding:
         return EffectEnding("unresolved", error=errors.EffectUnresolvedError(self.intent.key, "restored"))

@@ -84,8 +84,8 @@ class ConsumerEffect(msgspec.Struct):
                 EffectEnding("reused") if (yield from _has_tombstone(call)) else EffectEnding("conflict", error=error)
             )
         except errors.JournalError as error:
-            waits_for_timer = isinstance(error, errors.JournalBusyError) and error.stream is not None
-            if waits_for_timer:  # Raising this from `recover` would keep the service from starting.
+            blocks_one_stream = isinstance(error, errors.JournalBusyError) and error.stream is not None
+            if blocks_one_stream:  # Raising this from `recover` would keep the service from starting.
                 return EffectEnding("failed", error=error, has_record=False)
             if type(error) not in _STOP_REASONS:
                 raise

@@ -583,3 +583,19 @@ def test_permanent_does_not_cover_a_refusal_inside_a_nested_effect(shop: Shop) -
     settled = shop.run(Intent("outer", inner, idempotent="forever", permanent=Refused))
 
     assert (settled.stopped is None, settled.failed_permanently) == (False, 0)
+
+
+def test_command_waits_for_a_due_timer_that_its_process_may_not_fire(
+    open_journal: Callable[..., Journal], clock: Clock
+) -> None:
+    service = open_journal(state=HISTORY, validate=lambda _event, _state: None)
+    service.schedule("stock", "sold out", op_id="closing", after=DAY)
+    clock.advance(2 * DAY_NS)
+    shop = Shop(open_journal(state=HISTORY))
+
+    error = error_of(shop.recover())
+
+    assert isinstance(error, JournalBusyError)
+    assert (error.stream, shop.sent) == ("stock", ["charge"])
+    service.admin.fire_timers()
+    assert (shop.recover().stopped, shop.sent) == (None, REFUNDED)

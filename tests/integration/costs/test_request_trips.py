@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 import journal
-from journal import Committed, Journal, Reducer, Transaction
+from journal import Committed, Execute, Journal, Reducer, Transaction
 from journal._runtime.handle import import_postgres
 from tests.integration.costs.calls import receipt
 from tests.support.threads import wait_until
@@ -61,3 +61,19 @@ def test_lone_request_takes_few_round_trips(
 
     # The first requests fill the copy. Later, a thread that reads just while a commit's reply arrives adds a trip.
     assert statistics.median(trips) <= trips_max, trips
+
+
+def test_looking_for_enqueued_events_adds_no_round_trip_to_a_command_step(
+    postgres_url: str, counts: Counter[str]
+) -> None:
+    def count_trips(step_count: int) -> int:
+        steps = [Execute(place, f"step-{step_count}-{number}", name=str(number)) for number in range(step_count)]
+        event = j.append("orders", 1, op_id=str(step_count))
+        counts.clear()
+        j.recover(event.position - 1, intents=lambda _: steps, stream="orders")
+        return counts["trips"]
+
+    with journal.open(postgres_url, state=TOTAL) as j:
+        count_trips(10)  # The command learns that its streams are new.
+
+        assert count_trips(20) - count_trips(15) == 5 * 2  # One reads how it has ended, and one commits.
