@@ -15,7 +15,8 @@ _SHOWN_MAX: Final = 5
 """Violations shown per category. One bug often causes the same violation at many crash points."""
 _HINTS: Final = {
     "duplicated": "Call the provider only inside `run`. Raise NotPerformed only if the request was not performed and "
-    "can no longer arrive. Send alerts about crashes to a provider that is not passed to crash_points.",
+    "can no longer arrive. If the real provider has idempotency keys, use FakeProvider(deduplicates=True). "
+    "Send alerts about crashes to a provider that is not passed to crash_points.",
     "lost": "Return from `run` only after the provider has confirmed the request, and call `recover` at startup. "
     "Send notices about failures to a provider that is not passed to crash_points. " + _GRACE_HINT,
     "unsettled": "Retry unfinished effects at every startup, and check for errors in `run` and `reconcile`. "

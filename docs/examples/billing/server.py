@@ -72,6 +72,7 @@ async def lifespan(api: FastAPI) -> AsyncGenerator[None]:
         ):
             api.state.journal = j
             yield
+            j.close()  # stops both consumers at once
 
 
 api = FastAPI(lifespan=lifespan)

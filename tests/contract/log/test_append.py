@@ -487,3 +487,11 @@ def test_error_names_an_undeclared_class(open_journal: Callable[..., Journal], f
         j.append("ann", refunded(5), op_id="1")
     with pytest.raises(InvalidOperationError, match="cents"):
         j.append("ann", credited("five"), op_id="1")
+
+
+def test_error_for_a_class_that_was_defined_again_says_to_reopen(open_journal: Callable[..., Journal]) -> None:
+    j = open_journal(events=make_dataclass("Credited", [("cents", int)]))
+    credited = make_dataclass("Credited", [("cents", int)])
+
+    with pytest.raises(InvalidOperationError, match="as in a notebook, close the journal and open it again"):
+        j.append("ann", credited(5), op_id="1")
