@@ -265,6 +265,11 @@ class OwnerStatus(msgspec.Struct, frozen=True):
     is_silent: bool = False
     host: str | None = None
 
+    @property
+    def process(self) -> str:
+        """Its name in messages and reports."""
+        return f"{self.host or 'localhost'}:{self.pid}"
+
 
 class LastPage(list[Row[Any]]):
     """A result of `Reader.scan` that is known to reach the end of its range. That saves a remote store a read."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import datetime
+from typing import Final
 
 import msgspec
 
@@ -28,6 +29,12 @@ from journal.errors import (
     EffectUnresolvedError,
     JournalError,
     UnresolvedReason,
+)
+
+_SILENT_OWNER: Final = (
+    "process {process} began it and no longer responds, but may still send the request. Make sure that the process has "
+    'ended, and then run `journal store owners retire "$JOURNAL_URL" {owner:016x}`. '
+    "To recover from this automatically, give the effect a run_timeout."
 )
 
 
@@ -98,6 +105,9 @@ def stay_open(
     position = lookup.state and lookup.state.position
     if (current and current.position) != position:
         return None
+    attempt = lookup.attempt.record
+    if lookup.owner is not None and not attempt.not_after:  # No amount of waiting rules out its request.
+        advice = advice or _SILENT_OWNER.format(process=lookup.owner.process, owner=attempt.owner)
     text = None if cause is None else error_text(cause, call.ctx.redact)
     yield Log("warning", "effect_unresolved", {"key": call.key, "position": position, "reason": reason, "error": text})
     raise EffectUnresolvedError(call.key, reason, record_of(current), text, advice, retry_at) from cause

@@ -8,7 +8,7 @@ from typing import Final
 from journal._codec.text import mask_varying
 from journal._effects.ledger import is_found_after_failure, is_unconfirmed_failure
 from journal._format.records import ACCEPTED, FAILED, INTENT, UNCERTAIN, VIA_RECONCILE, VIA_RESOLVE, StoredEffectEvent
-from journal._storage import Reader, Row, digest, encode, superseded
+from journal._storage import OwnerStatus, Reader, Row, Store, digest, encode, superseded
 
 _CODE: Final = re.compile(
     r"(?<![\w/.-])\d+\.\d+\.\d+(?!\.?\d)"  # 5.1.1
@@ -45,6 +45,14 @@ def cause_of(reader: Reader, state: Row[StoredEffectEvent], *, is_running: bool)
     # The record that makes an effect uncertain does not repeat the error of the attempt.
     error = error_before(reader, state) if entry.phase is UNCERTAIN else None
     return error or "The attempt was interrupted"
+
+
+def silent_owner(store: Store, entry: StoredEffectEvent) -> OwnerStatus | None:
+    """Return the process that has begun an attempt and no longer responds, unless a `run_timeout` ends the wait."""
+    if entry.phase is not INTENT or entry.not_after:
+        return None
+    owner = store.owner_status(entry.owner)
+    return owner if owner is not None and owner.is_silent else None
 
 
 def error_before(reader: Reader, state: Row[StoredEffectEvent]) -> str | None:

@@ -52,6 +52,12 @@ _STREAMS_MAX: Final = 250
 _UNKEYED_ERROR: Final = (
     "ordered_by raised an exception for this event. It has no effects so far, but an earlier event may give it some."
 )
+_ENDLESS_ERROR: Final = (
+    "The consumer has been working on this event for a week, and it has neither finished nor failed."
+)
+_ENDLESS_ADVICE: Final = (
+    "Restart the process, and give a timeout to whatever can block in intents, a handler, a condition or a command."
+)
 
 
 class Selection(msgspec.Struct, frozen=True):
@@ -169,6 +175,9 @@ class _Diagnosis(msgspec.Struct, frozen=True):
         is_long_at_limit = status.is_at_limit and status.lag_seconds >= STUCK_SECONDS
         if status.waiting and (is_long_at_limit or is_overdue):
             found = replace(found, is_stuck=True)
+        elif is_overdue and not found.reason and self.now - self.row.at >= WAITING_NANOSECONDS_MAX:
+            # The other streams keep the consumer active, so nothing else shows that its first event never ends.
+            found = replace(status, is_stuck=True, reason="hung", error=_ENDLESS_ERROR, advice=_ENDLESS_ADVICE)
         return self._with_advice(replace(found, lag_seconds=status.lag_seconds))
 
     def _age(self, event: Committed | None) -> float:

@@ -55,7 +55,8 @@ from journal._format.records import (
 from journal._log.cursors import read_row
 from journal._operator.reports import permanent_failures
 from journal._operator.reports.browsing import events_with_id
-from journal._operator.reports.causes import cause_of, effect_group
+from journal._operator.reports.causes import cause_of, effect_group, silent_owner
+from journal._operator.reports.cursor_failures import WAITING_NANOSECONDS_MAX
 from journal._operator.reports.cursors import cursor_statuses
 from journal._operator.reports.key_names import names_in
 from journal._operator.reports.log_entries import log_entry
@@ -68,6 +69,8 @@ from journal.errors import CorruptRecordError
 from journal.values import LogEntry
 from journal.values.admin import Duplicate, EffectDetail
 
+_PASSED_MAX: Final = 9
+"""More uncertain effects than this suggest an outage, in which payouts may be going missing."""
 _LOOKUP_NANOSECONDS_MAX: Final = 3_600 * 10**9
 """How long after an attempt its consumer may take to find out the outcome, before an operator is asked to."""
 _REASONS_WITHOUT_LOOKUP: Final = ("orphaned", "conflict")
@@ -141,13 +144,32 @@ def needing_attention(
             if not is_running:
                 left.append(state)
     cursors = cursor_statuses(store, now, indexes, unsettled) if left else []
-    awaited = _awaited_effects(store, [state.record for state in left], indexes)
+    awaited = _awaited_effects(store, [state.record for state in left], indexes, now)
     # A cursor can also have stopped at an effect that another caller has attempted.
     for cursor in cursors:
         if cursor.key is not None:
             awaited.setdefault(encode_key(cursor.key), cursor.reason)
     abandoned = [each for each in left if not _will_settle(each.record, awaited, now)]
     return found + _without_just_finished(store, abandoned)
+
+
+def count_passed(store: Store, now: int, indexes: Indexes, listed: list[Row[StoredEffectEvent]]) -> int:
+    """Count those of the `listed` effects that are only a warning. See `Status.uncertain_passed`."""
+    candidates = [state.record for state in listed if _may_be_warning(state.record, now)]
+    if len(candidates) > _PASSED_MAX:
+        return 0
+    events = [permanent_failures.consumed_event(store, decode_key(entry.key), indexes) for entry in candidates]
+    return sum(event is not None and event.state in ("passed", "gone") for event in events)
+
+
+def _may_be_warning(entry: StoredEffectEvent, now: int) -> bool:
+    """Return whether an effect is one that `on_uncertain="continue"` could have passed, and is recent.
+
+    A record doesn't show why it was passed. `intents` may just have stopped returning a charge that was blocking its
+    event, so no effect stays a warning for long.
+    """
+    is_plain_doubt = entry.phase is UNCERTAIN and not entry.reason and not entry.gave_up
+    return is_plain_doubt and bool(entry.consumer) and now < entry.at + WAITING_NANOSECONDS_MAX
 
 
 def _without_just_finished(store: Store, states: list[Row[StoredEffectEvent]]) -> list[Row[StoredEffectEvent]]:
@@ -174,7 +196,8 @@ def can_pass_logged(store: Store, restore: RestoredRow | None, uncertain: list[R
 
 def _will_settle(entry: StoredEffectEvent, awaited: _Awaited, now: int) -> bool:
     """Return whether an open effect that isn't running may still settle without an operator."""
-    if _is_repeatable(entry):
+    # Once an idempotent effect has given up, or its key has expired, it waits for its lookup like any other.
+    if _is_repeatable(entry) and awaited.get(entry.key) != "unresolved":
         return entry.key in awaited
     if is_unconfirmed_failure(entry) and is_in_grace(entry, now):  # Any caller's lookup usually makes it final.
         return True
@@ -193,20 +216,24 @@ def _waits_for_lookup(entry: StoredEffectEvent, awaited: _Awaited, now: int) -> 
     """
     if entry.key not in awaited or awaited[entry.key] in _REASONS_WITHOUT_LOOKUP or has_succeeded(entry):
         return False
-    return now < ended_at(entry) + _LOOKUP_NANOSECONDS_MAX or is_in_grace(entry, now)
+    return not _is_overdue(entry, now)
 
 
-def _awaited_effects(store: Store, entries: list[StoredEffectEvent], indexes: Indexes) -> _Awaited:
+def _is_overdue(entry: StoredEffectEvent, now: int) -> bool:
+    return now >= ended_at(entry) + max(_LOOKUP_NANOSECONDS_MAX, entry.grace)
+
+
+def _awaited_effects(store: Store, entries: list[StoredEffectEvent], indexes: Indexes, now: int) -> _Awaited:
     """Return those of some effects whose consumers will return to their events."""
     awaited: _Awaited = {}
     for name in {entry.consumer for entry in entries if entry.consumer}:
         own = [entry for entry in entries if entry.consumer == name]
         with contextlib.suppress(CorruptRecordError):  # The cursor's status reports it.
-            awaited |= _awaited_by(store, name, own, indexes)
+            awaited |= _awaited_by(store, name, own, indexes, now)
     return awaited
 
 
-def _awaited_by(store: Store, name: str, own: list[StoredEffectEvent], indexes: Indexes) -> _Awaited:
+def _awaited_by(store: Store, name: str, own: list[StoredEffectEvent], indexes: Indexes, now: int) -> _Awaited:
     row = read_row(store, name)
     if row is None:
         return {}
@@ -217,7 +244,8 @@ def _awaited_by(store: Store, name: str, own: list[StoredEffectEvent], indexes: 
     for entry in (each for each in own if each.event_position in held):
         failure = row.failure
         # This takes a read, and the reason doesn't matter for the many effects that are simply repeated.
-        if row.waiting is not None and not _is_repeatable(entry):
+        does_reason_matter = not _is_repeatable(entry) or _is_overdue(entry, now)
+        if row.waiting is not None and does_reason_matter:
             failed = deferred.read_failure(store, name, row, entry.event_position)
             failure = failed.failure if failed else failure
         awaited[entry.key] = failure.reason if failure and failure.key == entry.key else None
@@ -233,7 +261,7 @@ def effect(store: Store, key: Any, now: int, indexes: Indexes) -> EffectDetail |
     entry = state.record
     if not is_open(state) or detail.worker or _is_repeatable(entry):
         return detail
-    awaited = _awaited_effects(store, [entry], indexes)
+    awaited = _awaited_effects(store, [entry], indexes, now)
     return replace(detail, is_waiting=_waits_for_lookup(entry, awaited, now))
 
 
@@ -243,7 +271,8 @@ def effect_detail(store: Store, state: Row, indexes: Indexes | None = None) -> E
     position = state.record.event_position
     operation: Any = _read_operation(store, position or event_position_in_key(store, state.record.key))
     data = operation and decode_json(operation.record.payload or b"null")
-    worker = _worker_of(store, state.record)
+    silent = silent_owner(store, state.record)
+    worker = silent or (live_owner(store, state.record.owner) if state.record.phase is INTENT else None)
     cause = cause_of(store, state, is_running=worker is not None)
     return EffectDetail(
         record=record,
@@ -253,13 +282,14 @@ def effect_detail(store: Store, state: Row, indexes: Indexes | None = None) -> E
         stream=operation and operation.record.stream,
         op_id=operation and operation.record.op_id,
         data=data,
-        worker=worker,
+        worker=worker.process if worker else None,
         cause=cause,
         group=_group_id(state.record, cause),
         idempotency_key=idempotency_key(store.journal_id, state.record.key),
         holds_event=holds_event(store, state.record, indexes),
         is_found=is_found(state.record),
         is_found_after_failure=is_found_after_failure(state.record),
+        silent_owner=f"{state.record.owner:016x}" if silent else None,
     )
 
 
@@ -291,13 +321,6 @@ def _read_operation(reader: Reader, position: int) -> Row[OperationRecord] | Non
     """Return the event at a position, unless that is 0 or the event was deleted."""
     rows = reader.read_log(position - 1, 1) if position else []
     return next((row for row in checked(rows) if isinstance(row.record, OperationRecord)), None)
-
-
-def _worker_of(store: Store, entry: StoredEffectEvent) -> str | None:
-    owner = store.owner_status(entry.owner) if entry.phase is INTENT else None
-    if owner is None:
-        return None
-    return f"{owner.host or 'localhost'}:{owner.pid}"
 
 
 def duplicates(store: Store) -> list[Duplicate]:

@@ -16,6 +16,9 @@ from journal.values.admin import EffectDetail
 
 ADVICE: Final = {
     "running": "An attempt is running. Wait for its outcome.",
+    "owner-silent": "The process that began the attempt no longer responds, but may still send the request. "
+    "Make sure that it has ended, and then retire it. To recover from this automatically, give the effect a "
+    "run_timeout.",
     "accepted": "The effect happened, and needs nothing more.",
     "waiting-for-lookup": "The effect may have happened, and its consumer will look it up, repeat it if that is safe, "
     "or record it as uncertain. You need not resolve it. If its outcome is still unknown an hour after the "
@@ -96,6 +99,8 @@ def state_of(effect: EffectDetail) -> str:
     state = recorded_state(asdict(record), is_found=effect.is_found)
     if effect.is_waiting and state in ("started", "failed"):  # The other states say more about what is awaited.
         return "waiting-for-lookup"
+    if effect.silent_owner:
+        return "owner-silent"
     if state == "started":
         return "running" if effect.worker else "interrupted"
     if state == "unwanted" and effect.may_have_happened:

@@ -199,10 +199,18 @@ def runs_of_failures(reader: _storage.Reader, cursors: list[CursorStatus]) -> Ru
     All consumers count together, so one tenant's dead endpoint is left out.
     """
     rows = _read_recent(reader)
-    failed = _current_runs(rows, lambda failure: failure.gave_up != UNWANTED)
-    unwanted = _current_runs(rows, lambda failure: failure.gave_up == UNWANTED)
+    failed = _current_runs(rows, lambda failure: not _was_never_wanted(failure))
+    unwanted = _current_runs(rows, _was_never_wanted)
     latest_errors = {name: failed[name][-1].error or "" for name in _long_runs(failed, cursors)}
     return Runs(latest_errors, _long_runs(unwanted, cursors))
+
+
+def _was_never_wanted(failure: StoredEffectEvent) -> bool:
+    """Return whether an effect was dropped before its first attempt, which says nothing about its provider.
+
+    While a provider is down, deadlines can end each effect that it has failed before the consumer counts as stuck.
+    """
+    return failure.gave_up == UNWANTED and failure.attempts == 0
 
 
 def _long_runs(runs: dict[str, _Run], cursors: list[CursorStatus]) -> list[str]:

@@ -108,7 +108,7 @@ def _print_release_commands(report: Report, cursor: CursorStatus) -> None:
 def _print_effect_commands(report: Report, cursor: CursorStatus) -> None:
     if cursor.key is None or cursor.reason == "skipped":  # A skipped effect may have no record.
         return
-    if cursor.reason in ("uncertain", "proof-rejected"):
+    if cursor.reason in ("uncertain", "proof-rejected", "owner-silent"):
         resolutions.print_for_effect(report, cursor.key)
     else:
         print_paragraph("To see the effect's history:", report.command("show", cursor.key))

@@ -8,11 +8,12 @@ from journal import Key
 from journal._operator.reports.effect_states import state_of
 from journal.admin import EffectDetail
 from journal.cli import common
-from journal.cli.effects import read_listed
+from journal.cli.effects import read_listed, retire_command
 from journal.cli.sections import print_paragraph
 from journal.cli.status.report import Report
 
 CHECKED: Final = "--reason 'checked the provider'"
+_RETIRE: Final = "Once you are sure that the process has ended:"
 _ACCEPT_REJECTED: Final = "--accepted null --reason 'result cannot be stored'"
 _REPLACE_NULL: Final = "If your code uses the result, replace null with its JSON:"
 
@@ -25,7 +26,9 @@ def _needs_own_resolution(effect: EffectDetail) -> bool:
 def print_for_effect(report: Report, key: Key) -> None:
     """Print the commands that record the outcome of one effect."""
     effect = read_listed(report.admin, key)
-    if effect and effect.was_resent:
+    if effect and effect.silent_owner:
+        print_paragraph(_RETIRE, retire_command(report.path, effect))
+    elif effect and effect.was_resent:
         _print_for_attempt(report, effect)
     elif effect and state_of(effect) == "proof-rejected":
         print_paragraph(_REPLACE_NULL, report.command("resolve", key, _ACCEPT_REJECTED))
@@ -59,6 +62,8 @@ def _print_for_attempt(report: Report, effect: EffectDetail) -> None:
 
 def print_for_group(report: Report, effects: list[EffectDetail]) -> None:
     """Print the commands that record the outcomes of some effects with the same cause."""
+    if commands := [retire_command(report.path, effect) for effect in effects if effect.silent_owner]:
+        print_paragraph(_RETIRE, *dict.fromkeys(commands))
     alone = [effect for effect in effects if _needs_own_resolution(effect)]
     together = [effect for effect in effects if not _needs_own_resolution(effect)]
     for effect in alone[: report.limit]:

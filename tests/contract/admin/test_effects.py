@@ -92,7 +92,9 @@ def test_resend_makes_exactly_one_attempt(j: Journal, admin: Admin, answer: obje
             j.recover("mailer", intents=mail(send))
 
     assert send.count == 2
-    assert admin.status().needs_operator == (answer != "sent")
+    status = admin.status()
+    is_reported = status.needs_operator or status.uncertain_passed == 1
+    assert is_reported == (answer != "sent")
 
 
 def test_resent_effect_is_resolved_only_at_an_expected_position(j: Journal, admin: Admin) -> None:

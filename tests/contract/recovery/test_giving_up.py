@@ -522,6 +522,25 @@ def test_many_unwanted_effects_in_a_row_are_a_warning(badges: Badges, count: int
     assert (status.unwanted_in_a_row, status.failed_in_a_row, status.needs_operator) == (warned, [], False)
 
 
+def test_outage_stays_an_alarm_while_deadlines_end_its_effects(badges: Badges) -> None:
+    badges.trouble = "down"
+    for number in range(1, 11):
+        assert not badges.admin.status().failed_in_a_row
+        badges.issue(f"badge-{number}")
+        badges.recover()
+        badges.end(f"badge-{number}")
+        assert badges.stop_reason() is None
+
+    status = badges.admin.status()
+    assert (status.needs_operator, status.failed_in_a_row, status.unwanted_in_a_row) == (True, ["grant"], [])
+    assert "connection refused" in status.latest_errors["grant"]
+
+    badges.trouble = ""
+    badges.issue("badge-11")
+    badges.recover()
+    assert not badges.admin.status().needs_operator
+
+
 def test_unwanted_effect_does_not_end_a_run_of_permanent_failures(badges: Badges) -> None:
     badges.options |= {"run": Stub(Boom("expired API key")), "permanent": Boom}
     for number in range(2, 12):

@@ -84,6 +84,38 @@ def test_effect_is_listed_an_hour_after_its_attempt(
 
 
 @pytest.mark.parametrize("concurrency", [1, 4])
+def test_idempotent_effect_that_has_given_up_is_listed_an_hour_after_its_attempt(
+    j: Journal, clock: ManualClock, concurrency: int
+) -> None:
+    charge = Intent(
+        "charge",
+        Stub(TimeoutError("no answer")),
+        reconcile=Stub(RetryAfter(24 * HOUR)),
+        idempotent="forever",
+        give_up_if=Stub(False, True),
+    )
+    with j.consumer("shop", intents=lambda _: [charge], start="beginning", retry=PATIENT, concurrency=concurrency):
+        wait_for_error(j, "lookup failed")
+        clock.advance(HOUR - 1)
+        assert not j.admin.status().needs_operator
+
+        clock.advance(1)
+        assert (listed(j), j.admin.status().needs_operator) == (["charge"], True)
+
+
+@pytest.mark.parametrize("concurrency", [1, 4])
+def test_idempotent_effect_that_will_be_repeated_is_not_listed(
+    j: Journal, clock: ManualClock, concurrency: int
+) -> None:
+    charge = Intent("charge", Stub(TimeoutError("no answer"), RetryAfter(24 * HOUR)), idempotent="forever")
+    with j.consumer("shop", intents=lambda _: [charge], start="beginning", retry=PATIENT, concurrency=concurrency):
+        wait_for_error(j, "asked to retry")
+        clock.advance(20 * HOUR)
+
+        assert j.admin.attention() == []
+
+
+@pytest.mark.parametrize("concurrency", [1, 4])
 def test_stuck_consumer_names_the_error_and_its_effect_keeps_waiting(j: Journal, concurrency: int) -> None:
     retry = Retry(stuck_after=3, initial=0.01, maximum=0.05)
     with j.consumer("shop", intents=charges(), start="beginning", retry=retry, concurrency=concurrency):
