@@ -49,6 +49,7 @@ OPTIONAL_REQUIREMENTS = {
     "logrotate",
     "network file system",
     "pid namespaces",
+    "promtool",
     "redis",
     "root",
     "strace",

@@ -23,6 +23,11 @@ def logrotate() -> str:
     return path or _missing("`logrotate` is missing; run `apt-get install logrotate`")
 
 
+def promtool() -> str:
+    """Return the path of Prometheus's tool for checking rules."""
+    return shutil.which("promtool") or _missing("`promtool` is missing; run `apt-get install prometheus`")
+
+
 def _missing(message: str) -> NoReturn:
     if os.environ.get("JOURNAL_REQUIRE_PROGRAMS") == "1":
         pytest.fail(message)
