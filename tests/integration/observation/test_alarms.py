@@ -15,7 +15,7 @@ from journal import Committed, Intent, Journal, NotPerformed, Retry
 from journal._operator.reports.headline import headline
 from journal.contrib.prometheus import JournalCollector
 from journal.testing import ManualClock
-from tests.support.cli import run, run_json
+from tests.support.cli import json_logger, run, run_json
 from tests.support.stubs import START_TIME, Stub
 from tests.support.tenants import ExpiredError, Tenants
 from tests.support.threads import BackgroundCall, BlockingStub, wait_until
@@ -418,6 +418,29 @@ def test_uncertain_charge_that_has_given_up_is_never_a_warning(j: Journal, clock
 
     assert j.recover("shop", intents=lambda _: []).stopped is None
     assert needs_operator(j)
+
+
+def test_passed_effect_stays_a_warning_after_its_stream_is_reset(j: Journal) -> None:
+    send_mails(j, ["lost"])
+
+    j.store.reset("order-0")
+
+    assert (j.admin.status().uncertain, needs_operator(j)) == (1, False)
+
+
+def test_effect_that_a_restore_has_made_uncertain_is_never_a_warning(tmp_path: Path) -> None:
+    with journal.open(tmp_path / "live", logger=json_logger(tmp_path / "old.log")) as j:
+        j.append("order-1", "sent", op_id="place")
+        j.store.backup(tmp_path / "backup")
+        send_mails(j, [])
+    journal.restore(tmp_path / "backup", tmp_path / "restored")
+
+    with journal.open(tmp_path / "restored") as j:
+        j.admin.confirm_restored(logs=[tmp_path / "old.log"], **BY)
+        send_mails(j, [])
+        status = j.admin.status()
+
+    assert (status.needs_operator, status.uncertain, status.uncertain_passed) == (True, 1, 0)
 
 
 # An event that never ends

@@ -22,16 +22,17 @@ KILLED_DURING_THE_CHARGE = """
 import os, sys
 import journal
 
-j = journal.open(sys.argv[1], grace=0)
+j = journal.open(sys.argv[1], grace=0, run_timeout={run_timeout})
 j.append("order-1", "placed", op_id="place")
 j.recover(0, intents=lambda _: [journal.Intent("charge", lambda: os._exit(9), reconcile=lambda: None)])
 """
 
 
 @pytest.fixture
-def j(postgres_url: str) -> Iterator[Journal]:
+def j(postgres_url: str, request: pytest.FixtureRequest) -> Iterator[Journal]:
     """Return a handle of a journal whose charge was begun an hour ago, by a process in another container."""
-    assert subprocess.run([sys.executable, "-c", KILLED_DURING_THE_CHARGE, postgres_url], check=False).returncode == 9
+    program = KILLED_DURING_THE_CHARGE.format(run_timeout=getattr(request, "param", None))
+    assert subprocess.run([sys.executable, "-c", program, postgres_url], check=False).returncode == 9
     sql(postgres_url, "UPDATE heartbeats SET host = 'shop-7f9c', pid = 1, seen_at = seen_at - interval '1 hour'")
     sql(postgres_url, "UPDATE receipts SET at = at - 3600e9")  # A commit counts as a heartbeat.
     wait_for_row(postgres_url, "SELECT 1 FROM owners WHERE status = 'silent'")  # So does the start of the server.
@@ -84,3 +85,13 @@ def test_effect_without_a_consumer_does_not_read_as_running(j: Journal, postgres
     assert command == printed_command(run("status", postgres_url).stdout, "store owners retire")
     assert command[-1] in page
     assert "An attempt is running" not in shown + page
+
+
+@pytest.mark.parametrize("j", [600], indirect=True)
+def test_effect_with_a_run_timeout_only_waits(j: Journal) -> None:
+    stop = j.recover("shop", intents=Shop(NotPerformed("no such charge")).intents, start="beginning").stopped
+
+    assert stop is not None
+    assert stop.retry_at is not None
+    assert "retire" not in str(stop)
+    assert not j.admin.status().needs_operator
