@@ -14,9 +14,11 @@ import pytest
 
 import journal
 from tests.integration.docs.pages import ROOT, read_blocks
+from tests.support import postgres
 from tests.support.cli import fill, run
 from tests.support.outbox import call_function
-from tests.support.postgres import connect, sql
+from tests.support.postgres import Cluster, connect, sql, with_schema
+from tests.support.releases import Fixture
 
 pytestmark = pytest.mark.postgres
 
@@ -101,6 +103,123 @@ def test_documented_statements_reduce_a_writer_to_a_reader(new_cluster: Any) -> 
         assert [event.op_id for event in j.read()] == ["before"]
         with pytest.raises(InsufficientPrivilege), connect(reports) as connection:
             j.enqueue(connection, "s", 3, op_id="enqueued")
+
+
+ACCESS_LEVELS = ("reader", "enqueuer", "sender", "writer")
+CALLABLE_ROUTINES = """
+    SELECT rolname, proname FROM pg_roles, pg_proc
+    WHERE rolcanlogin AND pronamespace = 'journal'::regnamespace
+        AND has_function_privilege(rolname, pg_proc.oid, 'EXECUTE')
+"""
+
+
+def add_roles(cluster: Cluster, *roles: str) -> list[str]:
+    """Create some roles without any access, and return their URLs."""
+    for role in roles:
+        sql(cluster.url, f"CREATE ROLE {role} LOGIN PASSWORD 'secret'")
+    return [with_schema(cluster.url, "journal").replace("postgres@", f"{role}:secret@") for role in roles]
+
+
+def grant_each_level(owner: str) -> None:
+    for access in ACCESS_LEVELS:
+        sql(owner, f"CALL grant_access('{access}', '{access}')")
+
+
+def restore_without_privileges(cluster: Cluster, owner: str) -> None:
+    dump = cluster.directory / "dump"
+    postgres.run("pg_dump", "-Fc", "-f", dump, cluster.url)
+    sql(owner, "DROP SCHEMA journal CASCADE")
+    postgres.run("pg_restore", "--no-acl", "--no-owner", "-d", owner.partition("?")[0], dump)
+
+
+@pytest.fixture
+def owner(cluster: Cluster) -> str:
+    """Return the URL of a role that isn't a superuser, on a server that doesn't have a journal yet."""
+    sql(cluster.url, "DROP SCHEMA journal CASCADE")
+    (url,) = add_roles(cluster, "owner")
+    sql(cluster.url, "GRANT CREATE ON DATABASE postgres TO owner")
+    return url
+
+
+def test_roles_get_only_their_own_access_after_a_restore_without_privileges(cluster: Cluster, owner: str) -> None:
+    from psycopg.errors import InsufficientPrivilege
+
+    reader, enqueuer, sender, writer = add_roles(cluster, *ACCESS_LEVELS)
+    journal.open(owner).close()
+    grant_each_level(owner)
+    before = set(sql(owner, CALLABLE_ROUTINES))
+    restore_without_privileges(cluster, owner)
+
+    grant_each_level(owner)
+
+    assert set(sql(owner, CALLABLE_ROUTINES)) == before
+    with pytest.raises(PermissionError, match="grant_access"):
+        journal.open(reader)
+    for call in ("manage_v6('heartbeat', '{}', NULL)", "commit_v6(NULL, NULL, NULL)", "move_v6('{}')"):
+        with pytest.raises(InsufficientPrivilege), connect(reader, autocommit=True) as connection:
+            connection.execute(f"CALL {call}")
+    with journal.open(writer) as j:
+        j.admin.confirm_restored(without_logs=True, actor="ann", reason="nothing was lost")
+        for url, actor in ((reader, ""), (reader, "admin"), (enqueuer, "admin")):
+            with pytest.raises(InsufficientPrivilege), connect(url) as connection:
+                j.enqueue(connection, "payouts", 1, op_id="forged", actor=actor)
+        j.append("payouts", 1, op_id="appended")
+        for url, op_id, actor in ((enqueuer, "enqueued", ""), (sender, "sent", "ann")):
+            with connect(url) as connection:
+                j.enqueue(connection, "payouts", 1, op_id=op_id, actor=actor)
+        j.drain()
+    with journal.open(reader, readonly=True) as j:
+        assert [event.op_id for event in j.read()] == ["appended", "enqueued", "sent"]
+
+
+def test_owner_that_grants_access_to_itself_locks_out_a_role_that_may_read_all_data(
+    cluster: Cluster, owner: str
+) -> None:
+    (analyst,) = add_roles(cluster, "analyst")
+    sql(cluster.url, "GRANT pg_read_all_data TO analyst")
+    journal.open(owner).close()
+    restore_without_privileges(cluster, owner)
+    journal.open(analyst).close()
+
+    sql(owner, "CALL grant_access('owner', 'writer')")
+
+    with pytest.raises(PermissionError):
+        journal.open(analyst)
+    privileged = "SELECT proname FROM pg_proc WHERE pronamespace = 'journal'::regnamespace AND prosecdef"
+    assert sql(owner, f"{privileged} AND has_function_privilege('analyst', oid, 'EXECUTE')") == []
+    journal.open(owner).close()
+
+
+def test_dump_of_rc8_needs_a_migration_before_the_grants(cluster: Cluster, owner: str, tmp_path: Path) -> None:
+    reader, _, _, writer = add_roles(cluster, *ACCESS_LEVELS)
+    Fixture("v1.0.0rc8", "giving_up", "postgres").load(owner, tmp_path)
+    journal.open(owner).close()
+    restore_without_privileges(cluster, owner)
+    grant_each_level(owner)
+    assert ("reader", "apply_batch") in sql(owner, CALLABLE_ROUTINES)
+
+    assert run("store", "migrate", owner).exit_code == 0
+    grant_each_level(owner)
+
+    with pytest.raises(PermissionError, match="grant_access"):
+        journal.open(reader)
+    with journal.open(writer) as j:
+        assert j.admin.status().restore_unconfirmed
+
+
+def test_only_the_owner_can_grant_access(cluster: Cluster, owner: str) -> None:
+    from psycopg.errors import InsufficientPrivilege
+
+    writer, landlord, _ = add_roles(cluster, "writer", "landlord", "reader")
+    journal.open(owner).close()
+    sql(owner, "CALL grant_access('writer', 'writer')")
+    sql(cluster.url, "ALTER SCHEMA journal OWNER TO landlord; GRANT pg_read_all_data TO landlord")
+
+    for url in (writer, landlord):
+        with pytest.raises(InsufficientPrivilege, match="call grant_access as owner"):
+            sql(url, "CALL grant_access('reader', 'reader')")
+
+    assert sql(cluster.url, "SELECT has_schema_privilege('reader', 'journal', 'USAGE')") == [(False,)]
 
 
 def test_writer_builds_a_tag_that_a_reader_can_use(new_cluster: Any) -> None:
