@@ -447,6 +447,20 @@ def default_structlog() -> Iterator[None]:
     structlog.reset_defaults()
 
 
+@pytest.mark.lmdb
+@pytest.mark.usefixtures("default_structlog")
+def test_line_break_in_a_name_cannot_forge_a_line_of_the_default_renderer(
+    open_journal: Callable[..., Journal], capsys: pytest.CaptureFixture[str]
+) -> None:
+    j = open_journal(logger=structlog.get_logger())
+
+    j.append("a\nFORGED", 1, op_id="b\nFORGED", actor="c\rFORGED")
+
+    (line,) = [line for line in capsys.readouterr().out.splitlines() if "FORGED" in line]
+    assert "operation_committed" in line
+    assert line.count("FORGED") == 3
+
+
 @pytest.mark.usefixtures("default_structlog")
 def test_first_write_warns_if_structlog_is_configured_but_not_passed(
     j: Journal, caplog: pytest.LogCaptureFixture
