@@ -23,12 +23,16 @@ def import_late(name: str) -> Any:
 
 @contextlib.contextmanager
 def requiring_extra(extra: str) -> Iterator[None]:
-    """Name the extra to install if the block fails to find a module."""
+    """Name the extra to install if the block fails to find a module.
+
+    No such hint gives a command. We can't know where the library was installed from, and the wrong command would
+    install the user's own project, or somebody else's package.
+    """
     try:
         yield
     except ModuleNotFoundError as error:
         raise ModuleNotFoundError(
-            f"{error.name} is not installed. In your clone of effect-journal, run: pip install '.[{extra}]'",
+            f"{error.name} is not installed. Install effect-journal with its [{extra}] extra.",
             name=error.name,
         ) from error
 

@@ -35,7 +35,7 @@ def main() -> None:
             raise
         print(
             f"journal: the command line needs {error.name}, which is not installed. "
-            "In your clone of effect-journal, run: pip install '.[cli]'",
+            "Install effect-journal with its [cli] extra.",
             file=sys.stderr,
         )
         sys.exit(EXIT_USAGE)

@@ -16,13 +16,13 @@ from tests.support.cli import COMMANDS, audit_findings, fill, json_logger
 
 
 @pytest.mark.parametrize("missing", ["typer", "rich"])
-def test_missing_extra_prints_the_install_command(missing: str) -> None:
+def test_missing_extra_is_named(missing: str) -> None:
     blocked = f"import sys; sys.modules[{missing!r}] = None; from journal.cli import main; main()"
 
     result = subprocess.run([sys.executable, "-c", blocked], capture_output=True, text=True, check=False)
 
     assert result.returncode == 2
-    assert "pip install '.[cli]'" in result.stderr
+    assert result.stderr.endswith("Install effect-journal with its [cli] extra.\n")
     assert "Traceback" not in result.stderr
 
 

@@ -501,5 +501,5 @@ def test_missing_dependency_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.delitem(sys.modules, "journal.contrib.vault")
     monkeypatch.setitem(sys.modules, "cryptography.fernet", None)
 
-    with pytest.raises(ModuleNotFoundError, match=r"'\.\[vault\]'"):
+    with pytest.raises(ModuleNotFoundError, match=r"with its \[vault\] extra\.$"):
         importlib.import_module("journal.contrib.vault")

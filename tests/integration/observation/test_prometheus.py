@@ -172,7 +172,7 @@ def test_missing_dependency_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> 
         monkeypatch.setitem(sys.modules, name, None)
 
     for module in ("prometheus", "opentelemetry"):
-        with pytest.raises(ModuleNotFoundError, match=rf"'\.\[{module}\]'"):
+        with pytest.raises(ModuleNotFoundError, match=rf"with its \[{module}\] extra\.$"):
             importlib.import_module(f"journal.contrib.{module}")
 
 

@@ -74,7 +74,7 @@ def test_missing_extra_is_named() -> None:
 
     output = subprocess.run(command, capture_output=True, text=True, check=False).stderr
 
-    assert output.endswith("pip install '.[postgres]'\n")
+    assert output.endswith("Install effect-journal with its [postgres] extra.\n")
     assert PASSWORD not in output
 
 
