@@ -31,11 +31,24 @@ jobs:
       - run: python -m pip install build twine
       - run: python -m build
       - run: twine check --strict dist/*
-      - name: Check that the package and the changelog have the tag's version
+      - name: Check that the package, the changelog and the documentation are ready for this tag
+        id: ready
         run: |
           version=${GITHUB_REF_NAME#v}
-          ls "dist/effect_journal-$version.tar.gz"
-          grep --fixed-strings "## $version - " CHANGELOG.md
+          if [[ ! -f dist/effect_journal-$version.tar.gz ]]; then
+            echo "The package doesn't have the version $version. Set it in pyproject.toml."
+            exit 1
+          fi
+          if ! grep --line-regexp --extended-regexp "## ${version//./[.]} - [0-9]{4}-[0-9]{2}-[0-9]{2}" CHANGELOG.md; then
+            echo "CHANGELOG.md doesn't have the heading '## $version - YYYY-MM-DD'. Add the date of the release."
+            exit 1
+          fi
+          # With --null-data, a match can span the lines of a paragraph.
+          unpublished="(n't|not)\s+(\w+\s+){0,2}(on|to)\s+PyPI"
+          if grep --recursive --files-with-matches --null-data --ignore-case --extended-regexp "$unpublished" README.md docs; then
+            echo "These pages say that the package isn't on PyPI. Update them, and their install commands."
+            exit 1
+          fi
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02  # v4.6.2
         id: upload
         with:
