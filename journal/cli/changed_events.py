@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from typing import Final
 
 from journal._codec.payloads import decode_json
-from journal._codec.text import format_location
 from journal._effects.after_restore.changes import find_changed_events
 from journal._log.reading import Scan
 from journal._storage import GAPS, Store, checked, scan_all
@@ -20,7 +19,7 @@ _REQUEST_ADVICE: Final = (
 )
 
 
-def show_changed_events(store: Store, as_json: bool) -> None:
+def show_changed_events(store: Store, path: str, as_json: bool) -> None:
     """Print the changed events that aren't allowed yet, with their data, and say how to allow the harmless ones."""
     count = 0
     can_allow = False
@@ -32,7 +31,7 @@ def show_changed_events(store: Store, as_json: bool) -> None:
         note = _COMMAND_NOTE if event.has_changed_command else ""
         common.print_report(
             f"changed event {record.op_id!r} in stream {record.stream!r} (position {event.position}): "
-            f"{common.format_json(data)}{note}",
+            f"{common.format_excerpt(data)}{note}",
             as_json,
             change="command" if event.has_changed_command else "event",
             position=event.position,
@@ -44,7 +43,6 @@ def show_changed_events(store: Store, as_json: bool) -> None:
         return
     common.print_line(f"Events that differ from the old logs: {count:,}.")
     if can_allow:
-        path = format_location(store.location, is_remote=store.is_remote)
         common.print_line(
             "Compare each with the provider's records. An event that you allow gets the lost event's results, even if "
             "its recipient or amount differs. To allow them up to a position, if all of those changes are harmless:"

@@ -15,12 +15,19 @@ def release(
     path: common.JournalPath,
     names: Annotated[
         list[str] | None,
-        typer.Argument(metavar="[STREAM]", help="Release these streams, whatever they lack.", show_default=False),
+        typer.Argument(
+            metavar="[STREAM]",
+            help="Release these streams, whatever they lack.",
+            show_default=False,
+            parser=common.parse_name,
+        ),
     ] = None,
     *,
     consumers: Annotated[
         list[str] | None,
-        typer.Option("--consumer", metavar="NAME", help="Release this consumer. May be repeated."),
+        typer.Option(
+            "--consumer", metavar="NAME", help="Release this consumer. May be repeated.", parser=common.parse_name
+        ),
     ] = None,
     give_up: Annotated[
         bool,
@@ -47,12 +54,10 @@ def release(
     It's an error to name a stream or a consumer that isn't held, and nothing is released then. This command is
     provisional.
     """
-    streams = [common.parse_name(name) for name in names or ()]
-    consumers = [common.parse_name(name) for name in consumers or ()]
     with change_options.open_admin(path, log) as admin:
         if give_up:
             change_options.confirm("Work that a lost request had cancelled will run. Give up the lost requests?")
-        released = admin.release(streams, consumers=consumers, give_up=give_up, actor=actor, reason=reason)
+        released = admin.release(names or [], consumers=consumers or [], give_up=give_up, actor=actor, reason=reason)
     text = f"released {released.count:,}. {describe_holds(released.still_held, path)}"
     common.print_report(text, as_json, released=released.count, held_streams=released.still_held)
 

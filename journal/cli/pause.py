@@ -15,7 +15,6 @@ def pause(
     as_json: common.AsJson = False,
 ) -> None:
     """Stop a consumer from starting effects. Effects that are already running will finish."""
-    name = common.parse_name(name)
     with change_options.open_admin(path, log) as admin:
         changed = admin.pause(name, actor=actor, reason=reason)
     _report_pause(name, "paused", changed, as_json)
@@ -31,7 +30,6 @@ def resume(
     as_json: common.AsJson = False,
 ) -> None:
     """Let a consumer run again after `journal pause`."""
-    name = common.parse_name(name)
     with change_options.open_admin(path, log) as admin:
         changed = admin.resume(name, actor=actor, reason=reason)
     _report_pause(name, "active", changed, as_json)

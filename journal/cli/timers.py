@@ -40,13 +40,16 @@ def release_timers(
 
 def cancel_timer(
     path: common.JournalPath,
-    stream: Annotated[str, typer.Argument(metavar="STREAM", help="The timer's stream.", show_default=False)],
+    stream: Annotated[
+        str, typer.Argument(metavar="STREAM", help="The timer's stream.", show_default=False, parser=common.parse_name)
+    ],
     timer: Annotated[
         str,
         typer.Argument(
             metavar="TIMER",
             help="The timer's ID or name. Leave it out only if the stream's timers are unreadable.",
             show_default=False,
+            parser=common.parse_name,
         ),
     ] = "",
     *,
@@ -67,9 +70,8 @@ def cancel_timer(
 
     This command is provisional.
     """
-    stream = common.parse_name(stream)
     with common.open_journal(path, readonly=False, log=log) as j:
-        op_id = _find_id(j.timers(stream), common.parse_name(timer))
+        op_id = _find_id(j.timers(stream), timer)
         try:
             j.admin.cancel_timer(stream, op_id, actor=actor, reason=reason)
         except LookupError as error:
@@ -92,7 +94,11 @@ def print_stream(stream: str, timers: list[Timer], path: str) -> None:
     common.print_line(f"Timers of stream {stream!r} ({len(timers)})")
     for timer in timers:
         print()
-        details = {"State": timer.state, "ID": common.format_key(timer.op_id), "Event": common.format_json(timer.data)}
+        details = {
+            "State": timer.state,
+            "ID": common.format_key(timer.op_id),
+            "Event": common.format_excerpt(timer.data),
+        }
         print_facts({**timer_facts(timer), **details})
     print_cancel_commands(timers, path)
 

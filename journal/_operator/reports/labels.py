@@ -13,7 +13,7 @@ import msgspec
 
 from journal._codec.keys import encode_key
 from journal._codec.names import CLASS_FIELD
-from journal._codec.text import format_key
+from journal._codec.text import format_key, truncate
 from journal._effects.ledger import read_state
 from journal._format.records import OperationRecord
 from journal._retention.history import event_position_in_key
@@ -24,6 +24,8 @@ _WORDS: Final = re.compile(rb'"([A-Za-z][A-Za-z _-]{0,39})"')
 """Matches the JSON of an event that is only a name, such as "placed" or "timed out"."""
 _GENERATED_ID: Final = re.compile(r"#|[0-9a-f]{12}|.{41}")
 """Finds what marks the ID of a timer's or a command's event, a UUID, or any other ID that is too long to read."""
+_NAME_CHARS_MAX: Final = 100
+"""The sender of a webhook chooses its `type`, which can be as long as the event."""
 
 
 class _Names(msgspec.Struct, rename={"class_name": CLASS_FIELD}):
@@ -37,7 +39,8 @@ def stored_name(payload: bytes) -> str | None:
         names = msgspec.json.decode(payload, type=_Names)
     except msgspec.DecodeError:
         return None
-    return names.class_name or names.type
+    name = names.class_name or names.type
+    return name and truncate(name, _NAME_CHARS_MAX)
 
 
 def type_of(event: OperationRecord) -> str | None:

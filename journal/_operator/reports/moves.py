@@ -13,7 +13,6 @@ STARTS_ANEW: Final = (
 )
 _TYPES_MAX: Final = 30
 """More than a stream normally has. The field `type` of a plain dict can hold anything, though."""
-_TYPE_CHARS_MAX: Final = 100
 
 
 def parse_position(text: str) -> int:
@@ -39,7 +38,7 @@ def format_stream_change(change: StreamChange, *, is_resend: bool, out_of_order:
 def _list_types(types: dict[str, int]) -> str:
     listed = []
     for name, count in list(types.items())[:_TYPES_MAX]:
-        label = format_key(name[:_TYPE_CHARS_MAX]) or "no type"
+        label = format_key(name) or "no type"
         listed.append(f"{label} ({count:,})")
     if len(types) > _TYPES_MAX:
         listed.append(f"and {len(types) - _TYPES_MAX:,} more")

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import json
-import shlex
 from collections.abc import Iterator
 from typing import Final, Literal, NamedTuple
 
-from journal._codec.text import format_count, format_duration, format_key, format_second
+from journal._codec.text import format_count, format_duration, format_second, shell_word
 from journal._support.sizes import SECOND_NS
 from journal.values import Timer
 from journal.values.admin import Status, TimerStatus
@@ -120,10 +118,5 @@ def release_command(location: str) -> str:
 def cancel_command(location: str, timer: Timer) -> str:
     """Return the command that cancels a timer. It has the timer's ID, which spares a newer one with the same name."""
     names = [timer.stream] if timer.state == "unreadable" else [timer.stream, timer.op_id]
-    arguments = shlex.join(_as_argument(name) for name in names)
+    arguments = " ".join(map(shell_word, names))
     return f"journal cancel-timer {location} {arguments} --reason 'no longer needed'"
-
-
-def _as_argument(name: str) -> str:
-    # The command line rejects a word that starts with any kind of dash, because it may be a mistyped option.
-    return format_key(name) if name[0].isascii() or name[0].isalnum() else json.dumps(name)

@@ -201,7 +201,7 @@ def _print_late_success(report: Report, late: Duplicate) -> None:
     facts = {
         "Effect": report.describe_effect(record.key),
         "Outcome": f"succeeded after it was {'compensated' if is_handled else 'recorded as failed'}",
-        "Result": common.format_json(late.result),
+        "Result": common.format_excerpt(late.result),
     }
     print_facts(facts)
     if is_handled:

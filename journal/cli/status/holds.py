@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import shlex
 from collections import defaultdict
 from typing import Final
 
+from journal._codec.keys import decode_key, keys_with_text
 from journal._consumers.progress import deferred
 from journal._consumers.repairs import cursor_actions
 from journal._log.cursors import read_row
@@ -13,6 +13,7 @@ from journal._log.outbox import count_awaiting_release
 from journal._operator.reports import holds
 from journal._operator.reports.holds import Loss
 from journal._restore.lost_work import Holder
+from journal._retention.history import read_outcomes
 from journal.admin import Status
 from journal.cli import common
 from journal.cli.holds import print_losses
@@ -50,8 +51,8 @@ def release_command(report: Report, holder: Holder) -> str:
     """Return the command that releases one stream or consumer, whatever it lacks."""
     name, subject = holder
     if subject == "consumer":
-        return f"journal store release {report.path} --consumer={_word(name)} --reason checked"
-    return f"journal store release {report.path} {_word(name)} --reason checked"
+        return f"journal store release {report.path} --consumer={common.shell_word(name)} --reason checked"
+    return f"journal store release {report.path} {common.shell_word(name)} --reason checked"
 
 
 def _print_advice(report: Report, losses: list[Loss]) -> None:
@@ -71,12 +72,19 @@ def _commands_to_repeat(report: Report, loss: Loss) -> list[str]:
         case "pause":
             return [report.command("pause", name, _REPEATED)]
         case "erasure":
-            return [f"journal erase {report.path} --stream={_word(name)} {_REPEATED}"]
-        case "erasure of an effect":  # The name is the text of a key.
-            return [f"journal erase {report.path} --effect={shlex.quote(name)} {_REPEATED}"]
+            return [f"journal erase {report.path} --stream={common.shell_word(name)} {_REPEATED}"]
+        case "erasure of an effect":
+            # The logs don't tell a tuple from a string that looks like it, and erasing the wrong key can't be undone.
+            keys = [decode_key(key) for key in keys_with_text(name) if _has_records(report, key)]
+            if len(keys) == 1:
+                return [f"journal erase {report.path} --effect={common.shell_word(keys[0])} {_REPEATED}"]
         case "timer cancellation":
-            return [report.command("cancel-timer", name, f"{_word(str(loss['op_id']))} {_REPEATED}")]
+            return [report.command("cancel-timer", name, f"{common.shell_word(str(loss['op_id']))} {_REPEATED}")]
     return []
+
+
+def _has_records(report: Report, key: bytes) -> bool:
+    return any(read_outcomes(report.store, kind, key) for kind in ("effect", "step"))
 
 
 def _park_commands(report: Report, loss: Loss) -> list[str]:
@@ -118,7 +126,3 @@ def _print_releases(report: Report, losses: list[Loss]) -> None:
 
 def _holder_of(loss: Loss) -> Holder:
     return str(loss["name"]), "consumer" if loss["subject"] == "consumer" else "stream"
-
-
-def _word(name: str) -> str:
-    return shlex.quote(common.format_key(name))

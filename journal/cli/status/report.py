@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from typing import Final
 
 from journal import Key
-from journal._codec.text import format_second, one_line
+from journal._codec.text import format_second, one_line, truncate
 from journal._operator.reports import labels
 from journal._operator.reports.effect_states import ADVICE, state_of
 from journal._support.generics import T
@@ -44,7 +43,7 @@ class Report:
 
     def command(self, name: str, target: Key, options: str = "") -> str:
         """Return a command line that acts on an effect or a consumer of this journal."""
-        return f"journal {name} {self.path} {shlex.quote(common.format_key(target))} {options}".rstrip()
+        return f"journal {name} {self.path} {common.shell_word(target)} {options}".rstrip()
 
     def describe_effect(self, key: StoredKey) -> str:
         """Return what people call an effect. Its key belongs in the commands that follow."""
@@ -87,10 +86,7 @@ class Report:
 
 def shorten(error: str | None) -> Prose:
     """Return the start of an error, for a list."""
-    error = one_line(error or "")
-    if len(error) > _ERROR_CHARS_MAX:
-        return Prose(f"{error[:_ERROR_CHARS_MAX]}…")
-    return Prose(error)
+    return Prose(truncate(one_line(error or ""), _ERROR_CHARS_MAX))
 
 
 def format_moment(moment: datetime) -> str:

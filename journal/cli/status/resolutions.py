@@ -46,7 +46,7 @@ def _print_for_attempt(report: Report, effect: EffectDetail) -> None:
         report.advise("An effect that was sent again needs a new resolution. Your earlier check doesn't cover it.")
     if effect.is_found:
         print_paragraph(
-            f"The lookup found: {common.format_json(effect.record.proof) or 'null'}. "
+            f"The lookup found: {common.format_excerpt(effect.record.proof) or 'null'}. "
             "If that is a success of this effect, accept it:",
             f"{resolve} --as-found {CHECKED}",
         )

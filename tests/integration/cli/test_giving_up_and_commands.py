@@ -323,7 +323,7 @@ def test_page_of_a_command_with_many_events_names_the_command_that_lists_them(se
     service.place("order-1")
     service.shop.j.recover(0, intents=lambda event: [Execute(fan_out, name="fan out")] * (event.data == "placed"))
 
-    (command,) = re.findall("To see all, run <code><bdi>(.*?)</bdi>", service.page("/stream", name="order-1"))
+    (command,) = re.findall("To see all, run <code.*?><bdi>(.*?)</bdi>", service.page("/stream", name="order-1"))
 
     assert service.run(*shlex.split(html.unescape(command))[1:]).stdout.count('"notified"') == 11
 

@@ -6,7 +6,6 @@ The journal's header shows whether these rows exist, so that a corrupt key can't
 from __future__ import annotations
 
 import os
-import shlex
 from typing import Final
 
 from msgspec.structs import replace
@@ -16,6 +15,7 @@ from journal._backends.lmdb import levels, paths
 from journal._backends.lmdb.format import CONTENT, is_valid
 from journal._backends.lmdb.mirror.format import FILE_NAMES, Changes, Mark, is_stopped
 from journal._backends.lmdb.reader import Snapshot
+from journal._codec.text import shell_text
 from journal._format.records import MIRROR_LEVEL, TIMERS_LEVEL, Header, MirrorRow
 from journal.errors import CorruptRecordError, JournalUnavailableError
 
@@ -106,7 +106,7 @@ def is_same_path(one: str, other: str) -> bool:
 
 def command(*words: str) -> str:
     """Return a `journal store` command for a message."""
-    return f"`journal store {shlex.join(words)}`"
+    return f"`journal store {' '.join(map(shell_text, words))}`"
 
 
 def copy_advice(journal: str) -> str:
