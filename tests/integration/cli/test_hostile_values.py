@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from datetime import timedelta
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
 from starlette.testclient import TestClient
@@ -38,7 +39,7 @@ NAMES = [
     "Zo\N{LATIN SMALL LETTER E WITH DIAERESIS} \N{PACKAGE}",
 ]
 LOCATION = "shop.journal"
-SIGNED = {"actor": "ann", "reason": "asked"}
+SIGNED: dict[str, Any] = {"actor": "ann", "reason": "asked"}
 with_each_name = pytest.mark.parametrize("name", NAMES, ids=range(len(NAMES)))
 
 
