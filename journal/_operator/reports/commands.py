@@ -23,7 +23,8 @@ class EventCommand(msgspec.Struct, frozen=True, kw_only=True):
         key: The key from which the IDs of its events are derived.
         function: The name of its function, or `None` after an erasure.
         refusal: The text of its `Refused`, or `None` if it has run or the text was erased.
-        events: The stream and ID of each event that it has stored, unless the event or their list was deleted.
+        event_count: How many events it has stored, or `None` if it was refused or their list was deleted.
+        events: The stream and ID of each of those events that hasn't been deleted.
     """
 
     name: str
@@ -33,6 +34,7 @@ class EventCommand(msgspec.Struct, frozen=True, kw_only=True):
     is_refused: bool
     function: str | None
     refusal: str | None
+    event_count: int | None
     events: list[tuple[str, str]]
 
 
@@ -53,6 +55,7 @@ def _command_of(reader: _storage.Reader, step: _storage.Row[StepRecord]) -> Even
         case _:
             return None
     ending = endings.decode(step.record)
+    stored = None if is_refused else _stored_records(reader, key)
     return EventCommand(
         name=name,
         position=step.position,
@@ -61,13 +64,16 @@ def _command_of(reader: _storage.Reader, step: _storage.Row[StepRecord]) -> Even
         is_refused=is_refused,
         function=None if ending is None else ending.command,
         refusal=None if ending is None else ending.refusal,
-        events=[] if is_refused else _stored_events(reader, key),
+        event_count=None if stored is None else len(stored),
+        events=[
+            (each.stream, each.op_id) for each in stored or () if isinstance(each, OperationRecord) and each.payload
+        ],
     )
 
 
-def _stored_events(reader: _storage.Reader, key: str) -> list[tuple[str, str]]:
+def _stored_records(reader: _storage.Reader, key: str) -> list[object] | None:
+    """Return each of a command's events or the record that has replaced it, or `None` if their list was deleted."""
     steps = read_outcomes(reader, "step", encode_key((COMMAND_KEY_PART, key)))
     if not steps or steps[0].record.value == ERASED:
-        return []
-    records = (row.record for row in read_event_rows(reader, steps[0]))
-    return [(record.stream, record.op_id) for record in records if isinstance(record, OperationRecord)]
+        return None
+    return [row.record for row in read_event_rows(reader, steps[0])]

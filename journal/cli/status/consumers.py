@@ -180,7 +180,10 @@ def _print_failed_events(report: Report, cursor: CursorStatus) -> None:
     common.print_table(rows)
     if len(shown) < len(cursor.waiting):
         report.print_omitted(cursor.blocked_groups)
-    report.advise("For the commands of another stream, pass its name to --stream.")
+    report.advise(
+        "The tries include lookups, which don't repeat the request. "
+        "For the commands of another stream, pass its name to --stream."
+    )
 
 
 def _has_retry_loop(cursor: CursorStatus) -> bool:
@@ -197,8 +200,8 @@ def _failed_event_row(report: Report, event: WaitingEvent) -> common.Row:
         "stream": common.format_key(event.stream),
         "position": event.position,
         "event": labels.event_label(report.store, event.position) or common.format_key(event.op_id),
-        "attempts": event.attempts,
-        "next attempt": format_moment(event.retry_at) if event.retry_at else "-",
+        "tries": event.attempts,
+        "next try": format_moment(event.retry_at) if event.retry_at else "-",
         "behind": event.behind,
         "stuck": "yes" if event.is_stuck else "no",
     }

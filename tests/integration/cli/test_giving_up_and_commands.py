@@ -108,6 +108,15 @@ def fan_out(tx: Transaction) -> None:
         tx.append(f"user-{number}", "notified")
 
 
+def notify(tx: Transaction) -> None:
+    tx.append("a", "notified")
+    tx.append("b", "notified")
+
+
+def set_deadline(tx: Transaction) -> None:
+    tx.schedule("order-1", "expired", after=timedelta(days=1))
+
+
 def link(page: str, label: str) -> str:
     return html.unescape(re.findall(f'href="([^"]*)">(?:<bdi>)?{label}<', page)[0])
 
@@ -326,6 +335,50 @@ def test_page_of_a_command_with_many_events_names_the_command_that_lists_them(se
     (command,) = re.findall("To see all, run <code.*?><bdi>(.*?)</bdi>", service.page("/stream", name="order-1"))
 
     assert service.run(*shlex.split(html.unescape(command))[1:]).stdout.count('"notified"') == 11
+
+
+def test_command_that_only_set_a_timer_is_shown_without_events(service: Service) -> None:
+    service.place("order-1")
+    service.shop.j.recover(0, intents=lambda _: [Execute(set_deadline, name="set deadline")])
+
+    page, shown = service.page("/stream", name="order-1"), service.show("place-order-1")
+
+    assert "It ran without storing an event" in page
+    assert re.search("command ran .*stored 0 events", shown)
+    assert "deleted" not in page + shown
+
+
+@pytest.mark.parametrize(
+    "streams, text", [(["a"], "Stored 2 events (1 deleted since) in"), (["a", "b"], "stored 2 events, since deleted")]
+)
+def test_command_whose_events_were_deleted_says_so(service: Service, streams: list[str], text: str) -> None:
+    service.place("order-1")
+    j = service.shop.j
+    j.recover(0, intents=lambda event: [Execute(notify, name="notify")] * (event.data == "placed"))
+    for stream in streams:
+        j.store.compact(stream, j.head(), past_state=True)
+
+    assert text in service.page("/stream", name="order-1")
+    assert f"stored 2 events  ({len(streams)} deleted since)" in service.show("place-order-1")
+
+
+def test_command_whose_list_of_events_was_erased_does_not_claim_to_have_stored_none(service: Service) -> None:
+    service.place("order-1")
+    j = service.shop.j
+    j.recover(0, intents=lambda event: [Execute(notify, name="notify")] * (event.data == "placed"))
+    (stored,) = j.read("a")
+
+    j.admin.erase_effect(("journal.command", stored.op_id), actor="ann", reason="asked")
+
+    assert "The list of the events that it stored has been deleted" in service.page("/stream", name="order-1")
+    assert "stored" not in service.show("place-order-1")
+
+
+@pytest.mark.parametrize("idempotent", [False, "forever"])
+def test_page_of_a_stream_has_the_advice_for_an_effect_that_gave_up_in_doubt(service: Service, idempotent: Any) -> None:
+    service.give_up_in_doubt(idempotent=idempotent)
+
+    assert "an earlier attempt may have succeeded. Check the provider" in service.page("/stream", name="order-1")
 
 
 def test_page_shows_a_refusal_with_its_text(service: Service) -> None:

@@ -26,7 +26,9 @@ from tests.support.checkout import DECLINED, Checkout
 from tests.support.cli import json_logger, run
 from tests.support.incident import Invoices, report_success_late
 from tests.support.receipts import Receipts
+from tests.support.shell import paste
 from tests.support.shop import Shop
+from tests.support.threads import wait_until
 from tests.support.volumes import Volume
 
 LONGEST_PAUSE_MS = 300_000
@@ -412,3 +414,71 @@ def test_missing_mirror_is_shown_and_refuses_actions_until_it_returns(page: Page
         expect(page.get_by_role("status")).to_contain_text("Paused")
         page.goto(str(client.base_url))
         expect(notice).to_have_count(0)
+
+
+def test_pages_of_a_stuck_order_tell_what_was_sent_and_what_waits(page: Page, tmp_path: Path) -> None:
+    requests = []
+
+    def charge() -> None:
+        requests.append("charge")
+        raise TimeoutError("the bank did not answer")
+
+    def look_up() -> None:
+        raise ConnectionError("the bank is down")
+
+    def set_deadline(tx: journal.Transaction, order: str) -> None:
+        tx.schedule(order, "timed out", after=timedelta(days=1))
+
+    def checkout(event: Committed) -> list[Intent | journal.Execute]:
+        def is_cancelled() -> bool:
+            return j.sequence(event.stream) > 1
+
+        if event.data != "placed":
+            return []
+        return [
+            journal.Execute(set_deadline, event.stream, name="set deadline"),
+            Intent(event.effect_key("charge"), charge, reconcile=look_up, idempotent=False, give_up_if=is_cancelled),
+        ]
+
+    def count_tries() -> int:
+        return sum(event.attempts for cursor in j.admin.consumers() for event in cursor.waiting)
+
+    retry = journal.Retry(initial=0.01, maximum=0.01, stuck_after=3)
+    with journal.open(tmp_path / "journal", grace=0) as j:
+        j.append("order-7", "placed", op_id="placed")
+        with j.consumer("checkout", intents=checkout, start="beginning", concurrency=2, retry=retry):
+            wait_until(count_tries)
+            j.append("order-7", "cancelled", op_id="cancel")
+            wait_until(lambda: count_tries() >= 5 and j.admin.consumers()[0].deferred_events == 2)
+        tries = count_tries()
+
+        with mounted(j) as client:
+            page.goto(str(client.base_url))
+            page.locator(".card", has_text="Stuck consumers").get_by_role("link", name="checkout").click()
+            expect(page.locator(".waiting-events")).to_contain_text(f"Event tried {tries} times, counting lookups")
+
+            page.locator(".waiting-events").get_by_role("link", name="order-7", exact=True).click()
+            placed, cancelled = (page.locator(".card", has_text=number) for number in ("#1", "#2"))
+            expect(cancelled).to_contain_text("waiting, because consumer checkout is blocked at an earlier one")
+            expect(placed).to_contain_text("is blocked at this event")
+            expect(placed.locator(".row", has_text="set deadline")).to_contain_text("ran without storing an event")
+            expect(placed.locator(".row", has_text="charge")).to_contain_text("1 attempt")
+            expect(placed.locator(".row", has_text="charge")).to_contain_text("may have happened")
+
+            placed.get_by_role("link", name="charge").click()
+            expect(page.locator("#details")).to_contain_text("Attempts1")
+    assert requests == ["charge"]
+
+
+def test_command_keeps_the_spaces_of_a_name_when_it_is_copied(page: Page, tmp_path: Path) -> None:
+    def notify_all(tx: journal.Transaction) -> None:
+        for number in range(11):
+            tx.append(f"user-{number}", "notified")
+
+    with journal.open(tmp_path / "journal") as j, mounted(j) as client:
+        j.append("news", "published", op_id="1")
+        j.recover(0, stream="news", intents=lambda _: [journal.Execute(notify_all, name="notify  all")])
+        page.goto(f"{client.base_url}stream?name=news")
+        command = page.get_by_text("journal show").inner_text()
+
+    assert paste(command).exit_code == 0
