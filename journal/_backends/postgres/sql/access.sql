@@ -11,9 +11,7 @@ BEGIN
     END IF;
     -- By default, every role that can use the schema may call a routine. migrate.sql revokes that for the routines that
     -- run with their owner's privileges, but `pg_restore --no-acl` brings the default back.
-    FOR routine IN SELECT oid, proowner FROM pg_proc WHERE pronamespace = ':schema'::regnamespace AND proname IN (
-        'enqueue_v6', 'send_v6', 'answer_queries', 'barrier', 'apply_batch', 'apply_action')
-    LOOP
+    FOR routine IN SELECT oid, proowner FROM pg_proc WHERE pronamespace = ':schema'::regnamespace AND prosecdef LOOP
         -- For any other role, REVOKE would only warn, and we might go on to open the schema.
         IF NOT pg_has_role(routine.proowner, 'USAGE') THEN
             RAISE insufficient_privilege USING MESSAGE = format(

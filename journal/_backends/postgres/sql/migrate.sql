@@ -34,7 +34,7 @@ BEGIN
     $routines$;
 
     -- All other routines run with the privileges of their caller. An existing journal keeps its grants to PUBLIC,
-    -- until the next call of grant_access, which has the same list.
+    -- until the next call of grant_access.
     IF is_new THEN
         REVOKE ALL ON FUNCTION
             :schema.enqueue_v6, :schema.send_v6, :schema.answer_queries, :schema.barrier, :schema.apply_batch,
