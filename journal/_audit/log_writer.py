@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import inspect
 import logging
 from collections.abc import Callable, Mapping, MutableMapping
@@ -40,6 +41,11 @@ _LEVELS: Final = {"debug": logging.DEBUG, "info": logging.INFO, "warning": loggi
 _STANDARD: Final = (logging.Logger, logging.LoggerAdapter)
 _CACHED_KEYS_MAX: Final = 256
 """A key is logged before and after its effect, so the cache only needs room for the effects that run at once."""
+_DROPPED_REASON: Final = (
+    "the logger drops INFO lines, which audits and restores need; set its level to INFO, as with "
+    "logging.basicConfig(level=logging.INFO), or pass logger=structlog.get_logger() if you log with structlog. "
+    "If you run Alembic in this process, don't let its env.py call fileConfig"
+)
 
 EFFECT_EVENTS: Final = {
     Phase.INTENT: ("info", "effect_intended"),
@@ -57,8 +63,8 @@ class EventLog:
 
     def __init__(self, logger: Any, journal_id: str, *, is_durable: bool = False) -> None:
         logger = logging.getLogger("journal") if logger is None else logger
-        self._watched = logger if is_durable and isinstance(logger, logging.Logger) else None  # until we have warned
-        self._is_first_write = True
+        self._must_check_setup = is_durable
+        self._watched: logging.Logger | None = None  # the standard logger that gets the lines, until we have warned
         self.is_enabled: Callable[[int], bool] = logger.isEnabledFor if isinstance(logger, _STANDARD) else bool
         self._logger = structured(logger)
         self._journal_id = journal_id
@@ -95,14 +101,16 @@ class EventLog:
         `ids_of` returns the trace IDs for the encoded key of an effect or step.
         """
         records = receipt.write.records
-        is_enabled = self.is_enabled(logging.INFO)
-        if self._watched is not None and records:
-            # A service may configure its logging after it has opened the journal, and a migration may do so again
-            # later. The full check takes too long for every write, so it is only repeated if that has lost a line.
-            is_lost_by_setup = not is_enabled and bool(logging.root.handlers)
-            if self._is_first_write or is_lost_by_setup:
-                self._warn_if_lines_are_dropped(self._watched)
-        if not is_enabled:
+        # A service may configure its logging after it has opened the journal, and a migration may do so again later.
+        # The whole check is too slow for every write, so it is only repeated once a line is about to be lost.
+        watched = self._watched if logging.root.handlers else None
+        if watched is not None and not watched.isEnabledFor(logging.INFO):
+            self._must_check_setup = True
+        if self._must_check_setup and records:
+            self._must_check_setup = False
+            with contextlib.suppress(Exception):  # The logger may be neither a standard one nor structlog's.
+                self._warn_if_lines_are_dropped()
+        if not self.is_enabled(logging.INFO):
             for record in records:
                 if type(record) is StoredEffectEvent and record.phase is not INTENT and record.phase is not ACCEPTED:
                     break
@@ -128,21 +136,18 @@ class EventLog:
             fields["kind"] = kind_of(record)
             self._write(level, event, {"journal_id": self._journal_id, "position": position}, fields)
 
-    def _warn_if_lines_are_dropped(self, logger: logging.Logger) -> None:
+    def _warn_if_lines_are_dropped(self) -> None:
         """Warn once if the lines are dropped in a program that has configured its logging, and so may expect them."""
-        self._is_first_write = False
-        is_configured = logger.hasHandlers() or import_structlog().is_configured()
-        is_kept = logger.isEnabledFor(logging.INFO) and _has_info_handler(logger)
-        if is_configured and not is_kept:
+        bound = self._logger.bind()
+        wrapped = bound._logger  # noqa: SLF001 - structlog documents this attribute
+        self._watched = standard = wrapped if isinstance(wrapped, logging.Logger) else None
+        is_filtered = hasattr(type(bound), "is_enabled_for") and not bound.is_enabled_for(logging.INFO)
+        if is_filtered or (standard is not None and _drops_info(standard)):
             self._watched = None
-            reason = (
-                f"the standard logger {logger.name!r} drops INFO lines, which audits and restores need; "
-                "pass logger=structlog.get_logger(), or call logging.basicConfig(level=logging.INFO). "
-                "If you run Alembic in this process, don't let its env.py call fileConfig"
-            )
             # `logging.config.fileConfig` disables the loggers that exist, which would drop this warning too.
-            output = logging.root if logger.disabled else logger
-            EventLog(output, self._journal_id).emit("warning", "logs_dropped", reason=reason)
+            is_disabled = standard is not None and standard.disabled
+            output = EventLog(logging.root, self._journal_id) if is_disabled else self
+            output.emit("warning", "logs_dropped", reason=_DROPPED_REASON)
 
     def _effect_fields(
         self, record: StoredEffectEvent, seconds: float | None, ids: Mapping[str, str]
@@ -216,6 +221,13 @@ def _describe(record: LogRecord) -> tuple[str, str, dict[str, Any]]:
         case TagsRecord():
             return "info", "tags_changed", {"tags": list(record.tags), "state": record.state}
     raise AssertionError(f"{type(record).__name__} is never appended")
+
+
+def _drops_info(logger: logging.Logger) -> bool:
+    """Return whether a standard logger discards INFO lines, although the program has configured some logging."""
+    is_configured = logger.hasHandlers() or import_structlog().is_configured()
+    is_kept = logger.isEnabledFor(logging.INFO) and _has_info_handler(logger)
+    return is_configured and not is_kept
 
 
 def _has_info_handler(logger: logging.Logger) -> bool:

@@ -505,6 +505,10 @@ with journal.open(location, logger=logger) as j:
     j.append("orders", 3, op_id="3")
 """
 KEEP_INFO = "logging.basicConfig(level=logging.INFO)"
+THROUGH_STANDARD = (
+    "structlog.configure(logger_factory=structlog.stdlib.LoggerFactory()); logger = structlog.get_logger()"
+)
+ONLY_WARNINGS = "logger = structlog.wrap_logger(None, wrapper_class=structlog.make_filtering_bound_logger('warning'))"
 
 
 @pytest.mark.slow
@@ -520,6 +524,9 @@ KEEP_INFO = "logging.basicConfig(level=logging.INFO)"
         (f"{KEEP_INFO}; logging.root.handlers[0].setLevel(logging.WARNING)", "", 1),
         ("migrate()", "", 1),
         (KEEP_INFO, "migrate()", 1),
+        (f"{KEEP_INFO}; {THROUGH_STANDARD}", "", 0),
+        (f"{KEEP_INFO}; {THROUGH_STANDARD}", "migrate()", 1),
+        (ONLY_WARNINGS, "", 1),
         (KEEP_INFO, "migrate(disable_existing_loggers=False)", 1),
     ],
 )
@@ -530,4 +537,4 @@ def test_configuration_that_drops_the_lines_gets_one_warning(
 
     service = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True)
 
-    assert service.stderr.count("logs_dropped") == warnings
+    assert (service.stdout + service.stderr).count("logs_dropped") == warnings
