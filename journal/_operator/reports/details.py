@@ -159,7 +159,7 @@ def count_passed(store: Store, now: int, indexes: Indexes, listed: list[Row[Stor
     if len(candidates) > _PASSED_MAX:
         return 0
     events = [permanent_failures.consumed_event(store, decode_key(entry.key), indexes) for entry in candidates]
-    return sum(event is not None and event.state in ("passed", "gone") for event in events)
+    return sum(event is not None and event.state == "passed" for event in events)
 
 
 def _may_be_warning(entry: StoredEffectEvent, now: int) -> bool:

@@ -378,7 +378,7 @@ def test_passed_effects_do_not_take_the_headline_from_a_stuck_consumer(j: Journa
         assert headline(j.admin.status()).startswith("Action required: 1 stuck consumer. 'shop': ConnectionError")
 
 
-@pytest.mark.parametrize("fate", ["blocks", "parked", "dismissed", "no name", "direct call"])
+@pytest.mark.parametrize("fate", ["blocks", "parked", "dismissed", "erased", "no name", "direct call"])
 def test_other_uncertain_effects_need_an_operator_at_once(j: Journal, fate: str) -> None:
     event = j.append("order-1", "placed", op_id="place")
     on_uncertain: Any = "continue" if fate == "no name" else "stop"
@@ -389,10 +389,12 @@ def test_other_uncertain_effects_need_an_operator_at_once(j: Journal, fate: str)
                 j.effect("charge", run=charge.run)
         else:
             j.recover(0 if fate == "no name" else "shop", intents=lambda _: [charge])
-    if fate in ("parked", "dismissed"):
+    if fate in ("parked", "dismissed", "erased"):
         j.admin.park_event("shop", event.position, force=True, **BY)
     if fate == "dismissed":
         j.admin.dismiss_event("shop", event.position, **BY)
+    if fate == "erased":
+        j.admin.erase_stream("order-1", **BY)
 
     status = j.admin.status()
 
@@ -418,14 +420,6 @@ def test_uncertain_charge_that_has_given_up_is_never_a_warning(j: Journal, clock
 
     assert j.recover("shop", intents=lambda _: []).stopped is None
     assert needs_operator(j)
-
-
-def test_passed_effect_stays_a_warning_after_its_stream_is_reset(j: Journal) -> None:
-    send_mails(j, ["lost"])
-
-    j.store.reset("order-0")
-
-    assert (j.admin.status().uncertain, needs_operator(j)) == (1, False)
 
 
 def test_effect_that_a_restore_has_made_uncertain_is_never_a_warning(tmp_path: Path) -> None:
