@@ -15,8 +15,6 @@ _TURNED_AWAY_STATUSES: Final = (401, 407, 408, 409, 429)
 
 A provider checks the credentials and the rate limit before the key, and answers 409 while the first request is running.
 """
-_CHAINED_ERRORS_MAX: Final = 10
-"""More than any application wraps around a response. Explicit causes can form a cycle."""
 
 
 def classify(
@@ -52,15 +50,18 @@ def is_negative_answer(error: BaseException) -> bool:
 def is_turned_away(error: BaseException) -> bool:
     """Return whether an exception was raised for an HTTP response that says nothing about earlier attempts.
 
-    For example, `run` may turn every 4xx status into its own `Declined`. The errors of httpx and requests, and so of
-    most SDKs, have the response as an attribute.
+    For example, `run` may turn every 4xx status into its own `Declined`, even the 401 for an expired API key.
     """
-    link: BaseException | None = error
-    for _ in range(_CHAINED_ERRORS_MAX):
-        if link is None:
-            break
-        response = getattr(link, "response", None)
-        if getattr(response, "status_code", None) in _TURNED_AWAY_STATUSES:
+    chain = [error]
+    for link in chain:
+        if _status_of(link) in _TURNED_AWAY_STATUSES:
             return True
-        link = link.__context__ or link.__cause__
+        # Explicit causes can form a cycle.
+        chain += [each for each in (link.__cause__, link.__context__) if each is not None and each not in chain]
     return False
+
+
+def _status_of(error: BaseException) -> object:
+    """Return the HTTP status in an error of httpx, requests, Stripe's SDK, urllib or aiohttp, or else `None`."""
+    status = getattr(getattr(error, "response", None), "status_code", None)
+    return status or getattr(error, "http_status", None) or getattr(error, "status", None)

@@ -38,7 +38,6 @@ MESSAGES = [
         "02:00:01 UTC (retry_at)",
     ),
     (errors.EffectUnresolvedError("k", "restored"), "confirm the restore"),
-    (errors.EffectUnresolvedError("k", "owner-silent"), "run_timeout="),
     (errors.EffectUnresolvedError("k", "uncertain"), "then resolve it"),
     (errors.EffectFailedError("k", "why", RECORD), "retry_failed=True"),
     (errors.EffectFailedError("k", "why", has_happened=True), "with Accepted to record its result"),

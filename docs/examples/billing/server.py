@@ -71,8 +71,10 @@ async def lifespan(api: FastAPI) -> AsyncGenerator[None]:
             consumer("mails", intents=partial(mails.intents, j), concurrency=2),
         ):
             api.state.journal = j
-            yield
-            j.close()  # stops both consumers at once
+            try:
+                yield
+            finally:
+                j.close()  # stops both consumers at once
 
 
 api = FastAPI(lifespan=lifespan)

@@ -12,7 +12,7 @@ import journal
 from journal import Committed, EffectFailedError, EffectUnresolvedError, Intent, Journal, NotPerformed, current_attempt
 from journal.testing import ManualClock
 from tests.support.cli import json_logger
-from tests.support.stubs import START_TIME, Crash, unused
+from tests.support.stubs import START_TIME, Crash, Stub, unused
 
 BY: dict[str, Any] = {"actor": "ann", "reason": "checked"}
 HOUR = timedelta(hours=1)
@@ -101,13 +101,14 @@ class Shop:
                 return []
             return [step("refund")]
         options: dict[str, Any] = {
+            "run": partial(self.bank.charge, order),
             "reconcile": "repeat",
             "idempotent": 23 * HOUR,
             "permanent": Declined,
             "give_up_if": is_cancelled,
             "on_permanent_failure": lambda error: [step("release")],
         }
-        charge = Intent(("charge", order), partial(self.bank.charge, order), **options | self.options)
+        charge = Intent(("charge", order), **options | self.options)
         return [charge, step("ship", give_up_if=is_cancelled)]
 
 
@@ -229,31 +230,78 @@ def test_decline_that_comes_after_the_key_has_expired_leaves_the_doubt(
         shop.j.result(("charge", "order-1"))
 
 
-@pytest.mark.parametrize("empty_cards, done", [(set(), "refund order-1"), ({"order-1"}, "release order-1")])
-def test_attempt_that_a_restore_has_lost_is_settled_by_a_repeat(
-    *,
-    open_journal: Callable[..., Journal],
-    clock: ManualClock,
-    tmp_path: Path,
-    path: Any,
-    bank: Bank,
-    empty_cards: set[str],
-    done: str,
-) -> None:
-    bank.empty_cards = empty_cards
+def test_effect_gives_up_without_a_repeat_once_an_operator_has_ruled_it_out(shop: Shop, bank: Bank) -> None:
+    bank.troubles = ["dropped"]
+    shop.work()
+    shop.cancel()
+    shop.j.admin.resolve(("charge", "order-1"), NotPerformed(), **BY)
+
+    assert (shop.work(), bank.requests, shop.done) == (None, 1, ["release order-1"])
+
+
+def test_decline_cannot_undo_a_success_whose_result_was_rejected(shop: Shop) -> None:
+    shop.options = {"run": Stub(object(), Declined()), "idempotent": "forever"}
+
+    assert (shop.work(calls=3), shop.done) == ("unresolved", [])
+
+
+Restore = Callable[[], Shop]
+
+
+@pytest.fixture
+def backed_up(open_journal: Callable[..., Journal], tmp_path: Path, bank: Bank) -> Shop:
+    """Return a shop whose backup has an order, but none of its effects."""
     shop = Shop(open_journal(tmp_path / "live", logger=json_logger(tmp_path / "old.log")), bank)
     shop.place()
-    shop.cancel()
     shop.j.store.backup(tmp_path / "backup")
-    shop.options = {"give_up_if": None}  # as if the cancellation had come during the attempt
-    bank.troubles = ["lost"]
-    shop.work()
+    return shop
 
-    journal.restore(tmp_path / "backup", path, clock=clock)
-    shop = Shop(open_journal(), bank)
-    shop.j.admin.confirm_restored(logs=[tmp_path / "old.log"], **BY)
+
+@pytest.fixture
+def restore(open_journal: Callable[..., Journal], clock: ManualClock, tmp_path: Path, path: Any, bank: Bank) -> Restore:
+    def restore() -> Shop:
+        journal.restore(tmp_path / "backup", path, clock=clock)
+        shop = Shop(open_journal(), bank)
+        shop.j.admin.confirm_restored(logs=[tmp_path / "old.log"], **BY)
+        return shop
+
+    return restore
+
+
+@pytest.mark.parametrize("empty_cards, done", [(set(), "refund order-1"), ({"order-1"}, "release order-1")])
+def test_attempt_that_a_restore_has_lost_is_settled_by_a_repeat(
+    backed_up: Shop, restore: Restore, bank: Bank, empty_cards: set[str], done: str
+) -> None:
+    bank.empty_cards = empty_cards
+    bank.troubles = ["lost"]
+    backed_up.work()
+    shop = restore()
+    shop.cancel()
 
     assert (shop.work(), bank.requests, shop.done) == (None, 2, [done])
+
+
+def test_decline_cannot_undo_a_success_that_a_restore_has_lost(backed_up: Shop, restore: Restore) -> None:
+    backed_up.work()
+    shop = restore()
+    shop.options = {"run": Stub(Declined())}
+
+    assert (shop.work(calls=3), shop.done) == ("failed", [])
+
+
+def test_lost_decline_of_a_repeat_comes_back_in_doubt_without_a_handler(
+    backed_up: Shop, restore: Restore, bank: Bank
+) -> None:
+    backed_up.options = {"on_permanent_failure": None}
+    bank.empty_cards.add("order-1")
+    bank.troubles = ["lost"]
+    backed_up.work(calls=2)
+    shop = restore()
+    shop.options = backed_up.options
+
+    assert (shop.work(), bank.requests) == (None, 2)
+    with pytest.raises(EffectUnresolvedError, match="another attempt may have succeeded"):
+        shop.j.result(("charge", "order-1"))
 
 
 @pytest.mark.invalid_input

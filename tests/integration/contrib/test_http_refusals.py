@@ -1,6 +1,8 @@
 """A refusal of the credentials is not final, and one from a gateway does not hide an earlier attempt's success."""
 
 import queue
+import urllib.error
+import urllib.request
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
@@ -420,14 +422,33 @@ def test_own_exception_for_a_repeat_that_was_turned_away_is_no_answer(
     assert (j.result("charge"), shop.undo.count) == ("paid", 0)
 
 
+def charge_with_httpx(url: str) -> str:
+    httpx.post(url, json=1, verify=TLS, trust_env=False).raise_for_status()
+    return "paid"
+
+
+def charge_with_urllib(url: str) -> str:
+    try:
+        urllib.request.urlopen(url, b"1").close()
+    except urllib.error.HTTPError as error:
+        error.close()
+        if error.code < 500:
+            raise Declined from error
+        raise
+    return "paid"
+
+
 @on_lmdb
 @pytest.mark.parametrize("status", [401, 429])
-def test_repeat_that_was_turned_away_is_no_answer_without_the_helper(j: Journal, server: Server, status: int) -> None:
-    def charge() -> str:
-        httpx.post(server.url, json=1, verify=TLS, trust_env=False).raise_for_status()
-        return "paid"
-
-    shop = RepeatingShop(j, partial(declining_every_4xx, charge), Declined)
+@pytest.mark.parametrize("client", ["httpx", "urllib"])
+def test_repeat_that_was_turned_away_is_no_answer_without_the_helper(
+    j: Journal, server: Server, client: str, status: int
+) -> None:
+    charges = {
+        "httpx": partial(declining_every_4xx, partial(charge_with_httpx, server.url)),
+        "urllib": partial(charge_with_urllib, server.url),
+    }
+    shop = RepeatingShop(j, charges[client], Declined)
     server.script = [503, status, 200]
 
     shop.work(calls=3)
