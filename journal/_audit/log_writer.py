@@ -140,6 +140,8 @@ class EventLog:
         """Warn once if the lines are dropped in a program that has configured its logging, and so may expect them."""
         bound = self._logger.bind()
         wrapped = bound._logger  # noqa: SLF001 - structlog documents this attribute
+        if isinstance(wrapped, logging.LoggerAdapter):
+            wrapped = wrapped.logger
         self._watched = standard = wrapped if isinstance(wrapped, logging.Logger) else None
         is_filtered = hasattr(type(bound), "is_enabled_for") and not bound.is_enabled_for(logging.INFO)
         if is_filtered or (standard is not None and _drops_info(standard)):

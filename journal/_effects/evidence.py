@@ -10,10 +10,11 @@ from journal.errors import JournalError, NotPerformed, RetryAfter
 
 FailureKind = Literal["permanent", "not-performed"]
 
-_TURNED_AWAY_STATUSES: Final = (401, 407, 408, 409, 429)
+_TURNED_AWAY_STATUSES: Final = (401, 403, 404, 407, 408, 409, 429)
 """The HTTP statuses of a request that doesn't get the outcome which is stored under its idempotency key.
 
 A provider checks the credentials and the rate limit before the key, and answers 409 while the first request is running.
+A gateway can send 403, 404 or 408 without asking the provider.
 """
 
 

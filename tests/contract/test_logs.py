@@ -527,6 +527,7 @@ ONLY_WARNINGS = "logger = structlog.wrap_logger(None, wrapper_class=structlog.ma
         (f"{KEEP_INFO}; {THROUGH_STANDARD}", "", 0),
         (f"{KEEP_INFO}; {THROUGH_STANDARD}", "migrate()", 1),
         (ONLY_WARNINGS, "", 1),
+        (f"{KEEP_INFO}; logger = logging.LoggerAdapter(logging.getLogger('shop'))", "migrate()", 1),
         (KEEP_INFO, "migrate(disable_existing_loggers=False)", 1),
     ],
 )

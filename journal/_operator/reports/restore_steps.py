@@ -3,6 +3,7 @@
 from typing import Final
 
 RESTORE_STEPS: Final = (
+    "If you have loaded a PostgreSQL dump, run `journal store migrate`, and call grant_access for each role.",
     "Save your read models' tables, which may have the only copy of the lost requests, and rebuild them.",
     "Confirm the restore with the old logs.",
     "Start the service. Streams that have lost something are held, and the others carry on.",

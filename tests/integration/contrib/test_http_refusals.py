@@ -410,7 +410,7 @@ def declining_every_4xx(charge: Charge) -> str:
         raise
 
 
-@pytest.mark.parametrize("status", [401, 407, 408, 409])
+@pytest.mark.parametrize("status", [401, 403, 404, 407, 408, 409])
 def test_own_exception_for_a_repeat_that_was_turned_away_is_no_answer(
     j: Journal, server: Server, charge: Charge, status: int
 ) -> None:
