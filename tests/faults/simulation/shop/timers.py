@@ -58,6 +58,7 @@ class Expected:
         was_unblocked: Whether it has ever been due while no timer held all the others.
         error: The error that the journal lists for it.
         is_stale: Whether its stream has changed since it failed with `Refused`.
+        may_be_stale: Whether its stream has changed since `validate` first raised for it.
     """
 
     stream: str
@@ -73,6 +74,7 @@ class Expected:
     is_released: bool = False
     error: str = ""
     is_stale: bool = False
+    may_be_stale: bool = False
 
     @property
     def needs_release(self) -> bool:
@@ -188,6 +190,7 @@ class TimerModel:
         """Note that a stream has a new event."""
         for timer in self.of_stream(stream):
             timer.is_stale |= timer.error.startswith("Refused")
+            timer.may_be_stale |= timer.event in self._rejected_events
 
     def note_rejection(self, event: str) -> None:
         """Note that `validate` has raised for an event."""
@@ -247,6 +250,9 @@ class TimerModel:
             check(timer.name in (None, shown.name), "timers are listed out of order", timer, shown)
             self._check_id(timer, shown.op_id)
             timer.error = shown.error or ""
+            # A command can append an event after `validate` has refused the timer, but before that failure is recorded.
+            # `note_event` doesn't see the error then, and the operator would never cancel the timer.
+            timer.is_stale |= timer.may_be_stale and shown.state == "stale"
             check(not timer.error or timer.event in self._rejected_events, "timer failed without a cause", shown)
 
     def back_up(self, writes: int) -> None:
