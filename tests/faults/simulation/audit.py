@@ -141,7 +141,7 @@ class Audit:
         is_probe = entry.phase is INTENT and getattr(last_of_commit, "via", None) is VIA_RECONCILE
         if is_probe and self._lookups.get((process, key), (-1,))[0] == self.position(key):
             self._lookups[process, key] = (row.position, math.inf)  # The restore has outlasted the grace period.
-        problem = self._event_problem(process, key, row)
+        problem = self._event_problem(process, key, row, ends_commit=entry is last_of_commit)
         if entry.phase is INTENT and self.sim.awaits_confirmation():
             problem = "held effect was started"
         self.sim.check(problem is None, str(problem), key, row.position)
@@ -156,7 +156,7 @@ class Audit:
         elif entry.phase is CLEARED or (entry.phase is FAILED and entry.via is VIA_RESOLVE):
             self.sim.providers[key].allowed += 1
 
-    def _event_problem(self, process: Process, key: Any, row: Row) -> str | None:
+    def _event_problem(self, process: Process, key: Any, row: Row, *, ends_commit: bool) -> str | None:
         entry, phase = row.record, row.record.phase
         if superseded(row.position, entry) != self.position(key):
             return "event does not follow the last one"
@@ -186,6 +186,8 @@ class Audit:
             return None
         if entry.reason == "handled" and key in self._certain_failures:
             return None  # An earlier record, or its line in the old logs, shows how the attempt has ended.
+        if phase is INTENT and self.sim.has_old_logs and not ends_commit:
+            return None  # It stands for a lost attempt, and is committed together with its outcome. It never runs.
         if last.reason == "refusal-unconfirmed":
             return self._unconfirmed_failure_problem(process, key, entry, last)
         if phase is INTENT:
