@@ -9,9 +9,10 @@ from msgspec.structs import replace
 from journal._commands.execution import CommandCall
 from journal._consumers.events.command_calls import ConsumerCommand
 from journal._core import holds
-from journal._effects import giving_up, handlers, ledger, lookups
+from journal._effects import giving_up, handlers, ledger, lookups, outcomes
 from journal._effects.after_restore import logged_effects
 from journal._effects.calls import EffectCall
+from journal._format.records import INTENT
 from journal._timers import cron, firing, permission, setting
 from journal._timers.firing import Firing
 from recovery.settler import Settler
@@ -63,6 +64,19 @@ def _repeat_although_unwanted(real: Any, progress: Any, state: Any) -> Any:
     return cause
 
 
+def _check_key_before_repeat(real: Any, call: EffectCall, entry: Any) -> bool:
+    """Go by the age that the key had when the attempt began, and not when its answer came."""
+    began_in_time = entry.phase is INTENT and entry.at < entry.first_at + call.options.window
+    return real(call, entry) or (call.intent.reconcile == "repeat" and began_in_time)
+
+
+def _give_up_without_repeat(real: Any, progress: Any, cause: Any, *arguments: Any) -> Any:
+    """Take an effect for failed if it's still in doubt when its key has expired."""
+    if progress.call.intent.reconcile == "repeat":
+        return _give_up_at_once(real, progress, cause, *arguments)
+    return real(progress, cause, *arguments)
+
+
 def _ignore_logged_give_up(real: Any, rows: Any) -> Any:
     logged = real(rows)
     is_ignored = logged is not None and logged.gave_up and not logged.handled_failure
@@ -73,6 +87,10 @@ def _ignore_concurrent_refusal(real: Any, call: CommandCall, **options: Any) -> 
     call.guards = {}
     return real(call, **options)
 
+
+_FEW_FAULTS: Final = {"kill": 0, "shut_down": 0, "restore": 0, "reply-lost": 0, "time": False}
+_MANY_COMMANDS: Final = _FEW_FAULTS | {"book": 40, "cancel_booking": 0, "orders": 6, "consume": 8, "recover": 2}
+_MANY_REPEATS: Final = {"time": True, "book": 40, "consume": 8, "restore": 0, "reply-lost": 0.4}
 
 SHOP_BUGS: Final = {
     "command ignores a due timer": Bug(firing, "due_before_command", lambda *_: [], "late command won"),
@@ -111,12 +129,22 @@ SHOP_BUGS: Final = {
         EffectCall, "grace", _without_grace, "happened after it was|happened was given up", {"time": True}
     ),
     "unwanted effect is repeated": Bug(giving_up, "find_cause", _repeat_although_unwanted, "effect was sent after its"),
+    "decline is trusted after its key has expired": Bug(
+        EffectCall, "is_settled_by_repeat", _check_key_before_repeat, "happened was compensated", _MANY_REPEATS
+    ),
+    "expired key counts as a failure": Bug(lookups, "give_up", _give_up_without_repeat, "happened was given up"),
+    "401 counts as an answer": Bug(
+        outcomes, "is_turned_away", lambda *_: False, "happened was compensated|after it was compensated"
+    ),
+    "repeat settles nothing": Bug(
+        EffectCall, "is_settled_by_repeat", lambda *_: False, "although the key lives|was repeated"
+    ),
     "condition overtakes a deadline": Bug(firing, "catch_up", lambda *_: (), "after its deadline", {"time": True}),
     "restore forgets that an effect gave up": Bug(
         logged_effects, "pick", _ignore_logged_give_up, "sent after it was given up", {"restore": 1}
     ),
     "command ignores a concurrent refusal": Bug(
-        CommandCall, "settle", _ignore_concurrent_refusal, "command succeeded after it was compensated"
+        CommandCall, "settle", _ignore_concurrent_refusal, "command succeeded after it was compensated", _MANY_COMMANDS
     ),
     "restore forgets a refusal": Bug(
         ConsumerCommand,

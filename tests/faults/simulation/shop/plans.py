@@ -13,6 +13,7 @@ class Step(NamedTuple):
         is_charge: Whether the provider may decline it.
         can_be_unwanted: Whether it gives up once its order is cancelled or has lapsed.
         can_run_out_of_time: Whether it has a `give_up_after`.
+        is_repeated: Whether it has `reconcile="repeat"`, because its provider only has keys.
     """
 
     name: str
@@ -21,6 +22,7 @@ class Step(NamedTuple):
     is_charge: bool = False
     can_be_unwanted: bool = False
     can_run_out_of_time: bool = False
+    is_repeated: bool = False
 
     @property
     def can_give_up(self) -> bool:
@@ -39,6 +41,9 @@ _SHIP_OR_REFUND: Final = (
     Step("confirm", undo=(Step("refund"), Step("close", is_command=True)), is_command=True),
     Step("ship"),
 )
+_DEPOSIT: Final = Step(
+    "deposit", undo=(Step("release"),), is_charge=True, can_be_unwanted=True, can_run_out_of_time=True, is_repeated=True
+)
 PLANS: Final[dict[str, Plan]] = {
     "paid": (Step("reserve"), Step("charge", undo=(Step("release"), Step("apologize")), is_charge=True), Step("ship")),
     "renewed": (Step("charge", undo=_SECOND_CARD, is_charge=True), Step("extend")),
@@ -48,8 +53,9 @@ PLANS: Final[dict[str, Plan]] = {
         *_SHIP_OR_REFUND,
     ),
     "ordered": _SHIP_OR_REFUND,
+    "preordered": (_DEPOSIT, *_SHIP_OR_REFUND),
     "granted": (Step("grant", can_be_unwanted=True, can_run_out_of_time=True), Step("activate", is_command=True)),
     "confirm": (Step("mail"),),  # A command's event has the name of its step.
 }
-CANCELLABLE: Final = ("booked", "booked", "granted", "granted", "ordered")
+CANCELLABLE: Final = ("booked", "booked", "preordered", "preordered", "ordered", "granted", "granted")
 """The kinds of events that a client can cancel, or give a deadline. Repeats make a kind more frequent."""

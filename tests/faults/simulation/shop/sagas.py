@@ -16,8 +16,9 @@ from journal.errors import EffectConflictError, EffectInFlightError
 from tests.faults.simulation.processes import current_call
 from tests.faults.simulation.providers import Declined
 from tests.faults.simulation.scheduler import Thread
-from tests.faults.simulation.shop import steps
+from tests.faults.simulation.shop import repeats, steps
 from tests.faults.simulation.shop.plans import PLANS, Key, Plan, Step
+from tests.faults.simulation.shop.repeats import KeyedProvider
 from tests.faults.simulation.shop.requests import Order, kind_of, subject_of
 from tests.faults.simulation.shop.steps import StepCommand, StepProvider, perform_step
 
@@ -50,7 +51,7 @@ class Sagas:
         self.commands: dict[Key, StepCommand] = {}
         self._sim = sim
         self._is_lazy = sim.chance(0.5)
-        sim.coverage.update(dict.fromkeys([*COUNTS, *GIVING_UP_COUNTS, *steps.COUNTS], 0))
+        sim.coverage.update(dict.fromkeys([*COUNTS, *GIVING_UP_COUNTS, *steps.COUNTS, *repeats.COUNTS], 0))
 
     # The service
 
@@ -83,10 +84,13 @@ class Sagas:
             options["give_up_if"] = self._condition(event, provider)
         if provider.patience is not None:
             options["give_up_after"] = timedelta(seconds=provider.patience)
-        reconcile = partial(self._look_up, provider) if provider.lookup else None
-        had_ended = step.can_be_unwanted and self._sim.has_ended(event)
+        if step.is_repeated:
+            options["reconcile"] = "repeat"
+        elif provider.lookup:
+            options["reconcile"] = partial(self._look_up, provider)
+        had_ended = step.can_be_unwanted and self._sim.has_ended(event.op_id)
         run = partial(self._run, event, provider, built_at=self._sim.seconds, had_ended=had_ended)
-        return Intent(provider.key, run, reconcile=reconcile, **options)
+        return Intent(provider.key, run, **options)
 
     def _condition(self, event: Committed[str], provider: StepProvider) -> Callable[[], Any]:
         """Return the `give_up_if` that suits the API of the current call."""
@@ -111,7 +115,8 @@ class Sagas:
     def _provider(self, event: Committed[str], step: Step) -> StepProvider:
         key = _key_of(event, step.name)
         if key not in self.providers:
-            self.providers[key] = StepProvider(self._sim, key, step)
+            provider_type = KeyedProvider if step.is_repeated else StepProvider
+            self.providers[key] = provider_type(self._sim, key, step)
             self._sim.providers[key] = self.providers[key]
         return self.providers[key]
 
@@ -140,8 +145,7 @@ class Sagas:
         check, key = self._sim.check, provider.key
         if not current_call.get().process.is_killed:
             provider.check_wanted()
-            may_repeat_lost_attempt = provider.is_rewound and provider.deduplicates
-            if provider.step.can_be_unwanted and not may_repeat_lost_attempt:
+            if provider.step.can_be_unwanted and not provider.may_be_sent_after_ending:
                 check(not had_ended, "effect was sent after its order had ended", key)
                 self._sim.check_deadline(event, since=built_at)
             check(not provider.handled_by, "charge was sent again after it was compensated", key)
@@ -207,8 +211,7 @@ class Sagas:
         if provider.handled_by and entry.phase is not INTENT and not is_repeated_resolution:
             sim.check(_is_handled(entry), "charge got another outcome after it was compensated", key)
             sim.coverage[RECORDED_AGAIN] += 1
-        if entry.phase is INTENT:
-            provider.started_at.append(entry.at)
+        provider.check_record(entry)
         if entry.gave_up is not None:
             self._note_give_up(provider, entry, entry.gave_up)
 

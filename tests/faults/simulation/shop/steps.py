@@ -6,6 +6,7 @@ from contextvars import Context
 from typing import TYPE_CHECKING, Any, Final
 
 from journal import NotPerformed, Refused, Transaction
+from journal._format.records import INTENT, StoredEffectEvent
 from tests.faults.simulation.processes import Call, current_call
 from tests.faults.simulation.providers import Declined, Provider
 from tests.faults.simulation.scheduler import SECOND, pause
@@ -88,6 +89,7 @@ class StepProvider(Provider):
         self.is_resent = False
         self.started_at: list[int] = []
         self._weakness = choose(WEAKNESSES) if step.can_give_up else ""
+        self._weak_requests = WEAK_REQUESTS_MAX
         self._sent_at: list[int] = []
         self._has_kept_silent = False
 
@@ -101,6 +103,11 @@ class StepProvider(Provider):
     @property
     def may_stop_repeating(self) -> bool:
         return self.step.can_give_up
+
+    @property
+    def may_be_sent_after_ending(self) -> bool:
+        """Whether the current attempt may start although its order has ended, as the repeat of a lost one may."""
+        return self.is_rewound and self.deduplicates
 
     @property
     def is_abandoned(self) -> bool:
@@ -131,7 +138,7 @@ class StepProvider(Provider):
         return max(times) - min(times) >= self.patience * SECOND
 
     def _suffers(self, fault: str) -> bool:
-        is_weak = fault == self._weakness and self.requests <= WEAK_REQUESTS_MAX
+        is_weak = fault == self._weakness and self.requests <= self._weak_requests
         return is_weak or super()._suffers(fault)
 
     def _receive(self, sent_at: int) -> Any:
@@ -140,19 +147,28 @@ class StepProvider(Provider):
             sim.log(f"{self.key} is declined")
             sim.coverage[IN_DOUBT] += bool(self.deliveries)
             return Declined("card declined")
-        had_happened = bool(self.deliveries)
+        earlier_deliveries = len(self.deliveries)
         reply = super()._receive(sent_at)
-        sim.check(len(self.deliveries) <= 1, "duplicate delivery", self.key)
-        sim.check(not (self.deliveries and self.handled_by), "effect happened after it was compensated", self.key)
-        may_still_arrive = self.is_in_doubt and not self.grace
-        if self.deliveries and not had_happened:
-            sim.check(not self.gave_up or may_still_arrive, "effect happened after it was given up", self.key)
+        if len(self.deliveries) > earlier_deliveries:
+            self._check_delivery()
         return reply
+
+    def _check_delivery(self) -> None:
+        check, key = self.sim.check, self.key
+        check(len(self.deliveries) == 1, "duplicate delivery", key)
+        check(not self.handled_by, "effect happened after it was compensated", key)
+        may_still_arrive = self.is_in_doubt and not self.grace
+        check(not self.gave_up or may_still_arrive, "effect happened after it was given up", key)
 
     def reconcile(self) -> Any:
         answer = super().reconcile()
         self.sim.coverage[FOUND] += answer is not None and current_call.get() in self.unwanted_in
         return answer
+
+    def check_record(self, entry: StoredEffectEvent) -> None:
+        """Observe a record of the effect, which has just been committed."""
+        if entry.phase is INTENT:
+            self.started_at.append(entry.at)
 
     def give_up(self, cause: str, *, is_in_doubt: bool) -> None:
         """Check that the effect may fail by giving up, and forbid further requests."""

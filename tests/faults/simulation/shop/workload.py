@@ -95,6 +95,7 @@ class ShopSimulation(Simulation):
 
     Attributes:
         command_times: The `now` of the last complete run of each request in each process.
+        latest_time: The latest time that the clock has ever shown, in nanoseconds.
     """
 
     name = "consumers"
@@ -115,6 +116,7 @@ class ShopSimulation(Simulation):
         self.fault_probabilities["reply-lost"] = self.setting("reply-lost", 0, 0.1, 0.4)
         self.requests: dict[str, Request] = {}
         self.command_times: dict[tuple[Process, str], int] = {}
+        self.latest_time = 0
         self._orders = [f"order-{number}" for number in range(self.setting("orders", 1, 3, 6))]
         self._cancellable: list[tuple[str, str]] = []  # the stream and the ID of each such event
         self._sent_in: dict[tuple[Process, str], int] = {}  # the step of the first call
@@ -188,9 +190,9 @@ class ShopSimulation(Simulation):
         """Return whether a restore holds a stream."""
         return holds.is_held(self.store, stream)
 
-    def has_ended(self, event: Committed[str]) -> bool:
+    def has_ended(self, op_id: str) -> bool:
         """Return whether an event has been cancelled or has lapsed."""
-        endings = [f"{kind} {event.op_id}" for kind in ENDINGS]
+        endings = [f"{kind} {op_id}" for kind in ENDINGS]
         return any(each.data in endings for each in self.events())
 
     def check_deadline(self, event: Committed[str], since: int) -> None:
@@ -393,9 +395,13 @@ class ShopSimulation(Simulation):
             jump = -error
         if self.uses_time:
             jump = self.random.choice(JUMPS)
-        self.clock_offset += jump
-        self.coverage[FORWARD if jump > 0 else BACK] += 1
-        self.log(f"the clock jumps by {jump} to {self.seconds}")
+        self.jump_clock(jump)
+
+    def jump_clock(self, seconds: int) -> None:
+        """Move the clock forward or back."""
+        self.clock_offset += seconds
+        self.coverage[FORWARD if seconds > 0 else BACK] += 1
+        self.log(f"the clock jumps by {seconds} to {self.seconds}")
 
     def restore(self) -> None:
         events, timers = self.events(), self._observer.timers()
@@ -417,6 +423,7 @@ class ShopSimulation(Simulation):
     # The checks
 
     def note_time(self) -> None:
+        self.latest_time = max(self.latest_time, self.now())
         self._model.note_time(is_releasing=self._is_running("release"), is_freeing=self._is_running("free"))
         self._cron.note_time()
 
