@@ -78,12 +78,14 @@ class Shop:
 
     Attributes:
         errors: The type and HTTP status of each error that the SDK has raised for a charge.
+        permanent: The errors that count as a decline.
     """
 
     def __init__(self, j: Journal) -> None:
         self.j = j
         self.done: list[str] = []
         self.errors: list[tuple[type[Exception], int | None]] = []
+        self.permanent: tuple[type[Exception], ...] = (stripe.CardError,)
 
     def place(self, customer: str) -> None:
         self.j.append("order-7", customer, op_id="place")
@@ -109,7 +111,7 @@ class Shop:
             lambda: self._charge(event.data),
             reconcile="repeat",
             idempotent=timedelta(hours=23),
-            permanent=stripe.CardError,
+            permanent=self.permanent,
             give_up_if=self._is_cancelled,
             on_permanent_failure=lambda error: [self._step("release")],
         )
@@ -177,7 +179,11 @@ def test_lost_decline_is_final_once_it_is_repeated(shop: Shop) -> None:
     assert not shop.j.admin.status().needs_operator
 
 
-def test_repeat_with_a_revoked_api_key_does_not_undo_a_paid_order(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("also_permanent", [(), (stripe.AuthenticationError,)], ids=["declines", "too broad"])
+def test_repeat_with_a_revoked_api_key_does_not_undo_a_paid_order(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch, also_permanent: tuple[type[Exception], ...]
+) -> None:
+    shop.permanent += also_permanent
     shop.place("cus_good")
     assert shop.work() == "failed"
 
