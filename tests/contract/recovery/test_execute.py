@@ -1,6 +1,7 @@
 """`Execute`, and effects that run a command themselves."""
 
 import asyncio
+import contextvars
 from collections.abc import AsyncIterator, Callable, Iterator
 from datetime import timedelta
 from functools import partial
@@ -588,8 +589,9 @@ def test_permanent_does_not_cover_a_refusal_inside_a_nested_effect(shop: Shop) -
 def test_command_waits_for_a_due_timer_that_its_process_may_not_fire(
     open_journal: Callable[..., Journal], clock: Clock
 ) -> None:
-    service = open_journal(state=HISTORY, validate=lambda _event, _state: None)
-    service.schedule("stock", "sold out", op_id="closing", after=DAY)
+    open_service = partial(open_journal, state=HISTORY, validate=lambda _event, _state: None)
+    with open_service() as service:
+        service.schedule("stock", "sold out", op_id="closing", after=DAY)
     clock.advance(2 * DAY_NS)
     shop = Shop(open_journal(state=HISTORY))
 
@@ -597,5 +599,130 @@ def test_command_waits_for_a_due_timer_that_its_process_may_not_fire(
 
     assert isinstance(error, JournalBusyError)
     assert (error.stream, shop.sent) == ("stock", ["charge"])
-    service.admin.fire_timers()
+    shop.j.close()
+    with open_service() as service:
+        service.admin.fire_timers()
+    shop.j = open_journal(state=HISTORY)
     assert (shop.recover().stopped, shop.sent) == (None, REFUNDED)
+
+
+# Calling `execute` where a replay would call it again
+
+
+def test_intents_cannot_execute_a_command_and_act_on_its_refusal(shop: Shop) -> None:
+    def intents(event: Committed) -> Iterator[Intent]:
+        yield shop.step(event, "charge")
+        try:
+            shop.j.execute(reserve, event.stream, key="reserve-1")
+        except Refused:
+            yield shop.step(event, "refund")
+        else:
+            yield shop.step(event, "ship")
+
+    shop.set_stock("sold out")
+
+    with pytest.raises(RuntimeError, match=r"Yield or return Execute\("):
+        shop.j.recover("orders", intents=intents, stream="order-1")
+
+    assert (shop.sent, shop.stock) == (["charge"], ["sold out"])
+
+
+@pytest.mark.parametrize("place", ["intents", "on_permanent_failure", "on_refused", "give_up_if"])
+def test_function_that_chooses_an_events_effects_cannot_execute(shop: Shop, place: str) -> None:
+    raised: list[RuntimeError] = []
+
+    def choose(*_: object) -> Any:
+        with pytest.raises(RuntimeError, match="intents, a handler or a condition") as error:
+            shop.j.execute(reserve, "order-1", key="reserve-1")
+        raised.append(error.value)
+        return False if place == "give_up_if" else []
+
+    charge = partial(Intent, "charge", raising(Boom("declined")), idempotent=False, permanent=Boom)
+    intents = {
+        "intents": choose,
+        "on_permanent_failure": lambda _: [charge(on_permanent_failure=choose)],
+        "on_refused": lambda _: [Execute(refuse, name="confirm", on_refused=choose)],
+        "give_up_if": lambda _: [charge(give_up_if=choose)],
+    }
+
+    shop.j.recover("orders", intents=intents[place])
+
+    assert raised
+    assert shop.stock == []
+
+
+def test_intents_cannot_execute_through_a_second_handle(postgres_url: str) -> None:
+    def intents(event: Committed) -> list[Intent]:
+        second.execute(note, "stock", event.stream, key="note-1")
+        return []
+
+    with journal.open(postgres_url) as first, journal.open(postgres_url) as second:
+        first.append("order-1", "placed", op_id="place")
+
+        with pytest.raises(RuntimeError, match="can't be called from intents"):
+            first.recover("orders", intents=intents)
+
+
+def test_steps_lookups_and_other_journals_may_execute_during_recovery(shop: Shop, tmp_path: Path) -> None:
+    def write(j: Journal, text: str) -> str:
+        j.execute(note, "stock", text, key=text)
+        return text
+
+    def intents(event: Committed) -> Iterator[Intent]:
+        write(other, "from intents")
+        shop.j.step("choice", partial(write, shop.j, "from a step"))
+        yield Intent("charge", raising(TimeoutError()), reconcile=partial(write, shop.j, "from a lookup"))
+
+    with journal.open(tmp_path / "other") as other:
+        shop.j.recover("orders", intents=intents, stream="order-1")
+        settled = shop.j.recover("orders", intents=intents, stream="order-1")
+
+        assert [event.data for event in other.read("stock")] == ["from intents"]
+    assert (settled.stopped, shop.stock) == (None, ["from a step", "from a lookup"])
+
+
+def test_projection_may_execute(shop: Shop) -> None:
+    def project(events: list[Committed]) -> None:
+        shop.j.execute(reserve, events[0].stream, key="reserve-1")
+
+    j = Journal(shop.j._handle)  # `shop.j` may be an adapter of the async API.
+    with j.projection("stock", apply=project, checkpoint=lambda: 0, stream="order-1", stop_process=False):
+        wait_until(lambda: shop.stock == ["reserved for order-1"])
+
+
+def test_task_that_async_intents_has_started_may_execute_once_intents_has_returned(path: Path) -> None:
+    async def serve() -> list[str]:
+        has_returned = asyncio.Event()
+        tasks: list[asyncio.Task[None]] = []
+
+        async def reserve_later(order: str) -> None:
+            await has_returned.wait()
+            await j.execute(reserve, order, key="reserve-1")
+
+        async def intents(event: Committed) -> list[Intent]:
+            with pytest.raises(RuntimeError, match="can't be called from intents"):
+                await j.execute(reserve, event.stream, key="reserve-1")
+            tasks.append(asyncio.create_task(reserve_later(event.stream)))
+            return []
+
+        async with await journal.open_async(path, state=HISTORY) as j:
+            await j.append("order-1", "placed", op_id="place")
+            await j.recover("orders", intents=intents)
+            has_returned.set()
+            await asyncio.gather(*tasks)
+            return [event.data async for event in j.read("stock")]
+
+    assert asyncio.run(serve()) == ["reserved for order-1"]
+
+
+def test_thread_that_intents_has_started_may_execute_once_intents_has_returned(shop: Shop) -> None:
+    contexts: list[contextvars.Context] = []
+
+    def intents(_event: Committed) -> list[Intent]:
+        contexts.append(contextvars.copy_context())  # as `asyncio.to_thread` and many pools do
+        return []
+
+    shop.j.recover("orders", intents=intents)
+    contexts[0].run(shop.j.execute, reserve, "order-1", key="reserve-1")
+
+    assert shop.stock == ["reserved for order-1"]
