@@ -236,6 +236,20 @@ def check_deletable(reader: _storage.Reader, name: str) -> None:
         )
 
 
+def deletion(reader: _storage.Reader, name: str, action: ActionRow) -> Change:
+    """Return the change that deletes a cursor, and dismisses its parked and dismissed events for the next one.
+
+    An operator may have dealt with such an event by hand, so a new consumer of this name must not run it. The old
+    actions can't simply stay in force: a queued retry would run, and an upgrade would revive a deleted cursor's pause.
+    """
+    passed = read_passed(reader, read_actions(reader, name))
+    dismissals = [
+        replace(last, action="dismiss", at=action.at, actor=action.actor, reason=action.reason)
+        for last in passed.values()
+    ]
+    return replace(action, action="delete"), *dismissals, None
+
+
 def commit(
     name: str, choose: Callable[[_storage.Reader], Change | None], restored_at: int | None, indexes: Indexes
 ) -> Steps[int]:

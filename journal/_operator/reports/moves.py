@@ -9,7 +9,7 @@ from journal.values.admin import CursorMove, StreamChange
 
 STARTS_ANEW: Final = (
     "If its consumer runs again, it starts as a new one. "
-    "If it starts at the beginning, it also runs the events that were parked or dismissed."
+    "Its parked and dismissed events count as dismissed, and don't run even if it starts at the beginning."
 )
 _TYPES_MAX: Final = 30
 """More than a stream normally has. The field `type` of a plain dict can hold anything, though."""
