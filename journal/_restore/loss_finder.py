@@ -114,6 +114,8 @@ class LossFinder:
 
     def _lost_cursor_action(self, line: Line) -> LostRow | None:
         action, consumer = line.text("action"), line.text("consumer")
+        if action == "park":  # A loss has the stored spelling, which 1.0.0rc8 and earlier also used in the logs.
+            action = records.PARK_ACTION
         loss = msgspec.structs.replace(_loss(line, action), consumer=consumer, action_at=line.integer("action_at"))
         match action:
             # Without a stream, a retry has only ended a delay.

@@ -291,6 +291,7 @@ def _cursor_rows(reader: _storage.Reader, name: str, row: CursorRow | None, acti
 def log_line(name: str, action: ActionRow) -> Log:
     """Return the log line for an action that was stored."""
     fields = {field: getattr(action, field) for field in _LOGGED}
+    fields["action"] = shown_action(action.action)
     return Log("info", "cursor_action", {"consumer": name, "action_at": action.at, **fields})
 
 

@@ -23,12 +23,14 @@ from tests.support.releases import (
     fixtures_of,
     run_program,
 )
+from tests.support.stubs import unused
 
 CHECKSUMS = {
     "v1.0.0rc6-jobs": "b4089513db123a341d8a865fe22118f9393d394122014791591727c6379c2f45",
     "v1.0.0rc7": "816b0c958f5f2cd73dbd9d65b46875b363a9a145906ab07a0e2fdd06fff45414",
     "v1.0.0rc7-all": "3eebf817d3f3cc05101fa7667862d81a3809839ea2980e0a4877b500cf844290",
     "v1.0.0rc8": "e3d40f01d739f0910fbf3eb63d09a75462543fa61d1ba6afffeba54f4b7e7b1a",
+    "v1.0.0rc8-repairs": "116daea514209280a5689546822f7798e1148c9be5a4799d1a0e375f38155f75",
 }
 
 FIXTURES = [
@@ -195,6 +197,25 @@ def test_restore_repeats_no_effect_of_a_timer_or_a_handled_failure_that_a_releas
 
     requests = requests_in((tmp_path / "provider.jsonl").read_bytes())
     assert requests == requests_in(fixture.read("provider-finished.jsonl"))
+
+
+@pytest.mark.parametrize("store", [pytest.param(store, marks=getattr(pytest.mark, store)) for store in STORES])
+def test_restore_holds_the_stream_whose_parking_a_release_has_logged_as_a_skip(
+    store: str, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    fixture = Fixture("v1.0.0rc8-repairs", "parked", store)
+    location = new_location(fixture, tmp_path, request)
+    log = restore_kept_backup(fixture, "old.log", location, tmp_path)
+    assert "action='skip'" in log.read_text()
+
+    run_command("audit", "logs", location, str(log), "--complete")
+    run_command("store", "confirm-restored", location, "--logs", str(log), "--look-up-for", "0", "--reason", "restored")
+
+    with journal.open(location) as j:
+        payout = journal.Intent(("refused", 1, "1", "pay"), unused(), idempotent=False)
+        assert j.recover("payouts", intents=lambda _: [payout]).stopped
+    (status,) = cli.run_json("status", location)
+    assert [(loss["kind"], loss["name"]) for loss in status["lost"]] == [("park", "refused")]
 
 
 def test_logs_of_a_release_pass_the_audit_before_and_after_this_version_adds_lines(
