@@ -304,9 +304,9 @@ class StoreAdmin(BlockingApi):
 
         Args:
             events: One mapping (row) for each event, with `stream`, `op_id`, `at` and `data`, and optionally `actor`
-                and `metadata`. Other keys are ignored. `at` is a `datetime` or RFC 3339 text with a time zone, or the
-                `at_ns` of an exported event. Text is rounded to microseconds. The other fields are as in
-                `Journal.append`.
+                and `metadata`. Other keys are ignored. `at` is a `datetime`, RFC 3339 text with a time zone, or
+                nanoseconds since the Unix epoch. Text is rounded to microseconds. A row may have `at_ns` instead, as
+                the `vars` of a `Committed` does. The other fields are as in `Journal.append`.
 
         Raises:
             ValueError: A row lacks a field or has an invalid one, such as a time in seconds or before 1971.

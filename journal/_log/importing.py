@@ -56,6 +56,8 @@ def import_events(ctx: Context, hooks: Hooks, events: Iterable[Mapping[str, Any]
 
 
 def _convert(fields: object) -> _ImportedEvent:
+    if isinstance(fields, Mapping) and "at_ns" in fields:  # A journal has exported the event with `vars`.
+        fields = {"at": fields["at_ns"], **fields}
     if isinstance(fields, Mapping) and isinstance(at := fields.get("at"), datetime):
         # msgspec rejects a subclass, such as pendulum's, so copy the time into a plain `datetime`.
         fields = {**fields, "at": datetime.combine(at, datetime.timetz(at))}

@@ -12,6 +12,7 @@ import journal
 from journal import Accepted, Committed, EffectUnresolvedError, Envelope, Intent, Journal, NotPerformed, RetryAfter
 from journal._codec.payloads import Codec
 from journal._support.times import to_nanoseconds
+from journal.errors import EffectConflictError
 from tests.support.journals import leave_open
 from tests.support.stubs import Clock, RecordingLogger, Stub, unused
 
@@ -50,13 +51,9 @@ def test_time_that_datetime_cannot_hold_becomes_the_nearest_one(at_ns: int, year
 REQUESTS: dict[str, tuple[Callable[[Committed], object], str]] = {
     "event": (lambda event: event, "fe3b5c9b3d3bcdea5ed54f64082d43e1"),
     "in-dict": (lambda event: {"cause": event}, "d0287d31f5012a45186e06be6916b974"),
-    "repr": (repr, "9c7f91479880ad2a9793ad5d57c85c7d"),
-    "vars": (vars, "745b2cc61a0e38d8624af907b72abbfa"),
     "json": (msgspec.json.encode, "3b590168d126106199bba8a1a0569dc0"),
     "model": (lambda event: Report(event=event), "be5a93a577e0209cabca8f3afb7a8e1b"),
-    "model-json": (lambda event: Report(event=event).model_dump_json(), "4d3f9e39f2df462a44dabdc352fa58fd"),
     "envelope": (envelope_of, "65825250470522f585dac74b6e4490b5"),
-    "envelope-repr": (lambda event: repr(envelope_of(event)), "d2314d226f155c968092ec6cbc139560"),
     "envelope-json": (lambda event: msgspec.json.encode(envelope_of(event)), "b3e617f4266e83537068ffaf2e851d4f"),
 }
 
@@ -72,6 +69,33 @@ def test_unfinished_effects_whose_requests_contain_an_event_continue_after_an_up
     for key, (request_of, _) in REQUESTS.items():
         outcome = j.effect(key, run=unused(), reconcile=Stub("found"), request=request_of(event))
         assert outcome == Accepted("found", "reconcile")
+
+
+# These requests name the event's time, which was `at` until 1.0.0rc8.
+RENAMED_REQUESTS: dict[str, tuple[Callable[[Committed], object], str]] = {
+    "repr": (repr, "9c7f91479880ad2a9793ad5d57c85c7d"),
+    "vars": (vars, "745b2cc61a0e38d8624af907b72abbfa"),
+    "model-json": (lambda event: Report(event=event).model_dump_json(), "4d3f9e39f2df462a44dabdc352fa58fd"),
+    "envelope-repr": (lambda event: repr(envelope_of(event)), "d2314d226f155c968092ec6cbc139560"),
+}
+
+
+@pytest.mark.parametrize("request_of, digest", RENAMED_REQUESTS.values(), ids=RENAMED_REQUESTS)
+def test_request_that_shows_an_events_fields_is_a_conflict_after_an_upgrade(
+    j: Journal, event: Committed, monkeypatch: pytest.MonkeyPatch, request_of: Callable[..., object], digest: str
+) -> None:
+    with monkeypatch.context() as as_in_rc7:
+        as_in_rc7.setattr(Codec, "fingerprint", lambda _, digest: bytes.fromhex(digest))
+        leave_open(j, "charge", request=digest)
+
+    with pytest.raises(EffectConflictError):
+        j.effect("charge", run=unused(), reconcile=unused(), request=request_of(event))
+
+
+def test_event_can_be_rebuilt_from_its_vars_or_its_repr(event: Committed) -> None:
+    assert Committed(**vars(event)) == event
+    assert eval(repr(event)) == event
+    assert eval(repr(envelope_of(event))) == envelope_of(event)
 
 
 def test_end_of_a_grace_period_is_rounded_up(j: Journal, event: Committed, clock: Clock) -> None:

@@ -1,23 +1,26 @@
 """Reducers, snapshots, `validate` and `authorize`."""
 
 import asyncio
+import enum
+import functools
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass, make_dataclass
 from types import GenericAlias
 from typing import Any
-from unittest.mock import ANY
+from unittest.mock import ANY, sentinel
 
 import msgspec
 import pytest
 
 import journal
-from journal import Committed, IdentityConflictError, Journal, Reducer, SequenceConflictError
+from journal import Committed, IdentityConflictError, Intent, Journal, Reducer, SequenceConflictError
 from journal._storage import PAGE_RECORDS
 from journal.errors import CorruptRecordError, InvalidCompactionError, InvalidOperationError, OperationRefusedError
 from journal.values import Loaded
 from tests.support.accounts import Account, apply_entry, put, summing
 from tests.support.journals import nested, sum_reducer
+from tests.support.stubs import Stub
 
 Open = Callable[..., Journal]
 
@@ -36,6 +39,70 @@ def test_load_returns_state_cursor_and_sequence(open_journal: Open) -> None:
 
     assert loaded == Loaded(Account(6, [1, 2, 3]), journal.values.Cursor(4), 3)
     assert isinstance(loaded.cursor, journal.values.Cursor)
+
+
+class Phase(enum.StrEnum):
+    PLACED = "placed"
+    CANCELLED = "cancelled"
+
+
+LATEST = Reducer(initial=lambda: "new", apply=lambda _state, event: event, type=str)
+
+
+def test_condition_that_forgets_state_stops_instead_of_charging(open_journal: Open) -> None:
+    j = open_journal(state=LATEST)
+    j.append_all("order-1", [("1", "placed"), ("2", "cancelled")])
+    charge = Stub("paid")
+
+    def intents(event: Committed) -> list[Intent]:
+        def is_cancelled() -> bool:
+            return j.load(event.stream) == "cancelled"
+
+        return [Intent("charge", charge, idempotent=False, give_up_if=is_cancelled)]
+
+    with pytest.raises(TypeError, match="Compare its state instead"):
+        j.recover("orders", intents=intents)
+
+    assert charge.count == 0
+
+
+@pytest.mark.parametrize(
+    "compare",
+    [
+        lambda loaded: loaded == "cancelled",
+        lambda loaded: loaded != "cancelled",
+        lambda loaded: "cancelled" == loaded,  # noqa: SIM300 - the order is the point
+        lambda loaded: loaded in ("expired", "cancelled"),
+        lambda loaded: loaded in {"expired", "cancelled"},
+        lambda loaded: loaded == Phase.CANCELLED,
+        lambda loaded: loaded == Phase.PLACED,
+    ],
+)
+@pytest.mark.parametrize("state_type", [str, Phase])
+def test_result_of_load_cannot_be_compared_with_a_state(
+    open_journal: Open, state_type: type[Any], compare: Callable[[object], bool]
+) -> None:
+    latest = Reducer(initial=lambda: state_type("placed"), apply=lambda _, event: state_type(event), type=state_type)
+    j = open_journal(state=latest)
+    j.append("order-1", "cancelled", op_id="1")
+
+    with pytest.raises(TypeError, match=r"j\.load\(stream\)\.state"):
+        compare(j.load("order-1"))
+
+
+@pytest.mark.parametrize("state", ["placed", None])
+def test_result_of_load_works_with_mocks_sentinels_and_caches(open_journal: Open, state: str | None) -> None:
+    j = open_journal(state=Reducer(initial=lambda: state, apply=lambda state, _event: state, type=str | None))
+    before = j.load("order-1")
+    j.append("order-1", "noted", op_id="1")
+    after = j.load("order-1")
+    sequence_of = functools.cache(lambda loaded: loaded.sequence)
+
+    assert after == ANY
+    assert after not in (None, object(), sentinel.missing, before)
+    assert after != before
+    assert [sequence_of(each) for each in (before, after, j.load("order-1"))] == [0, 1, 1]
+    assert sequence_of.cache_info().hits == 1
 
 
 def test_unknown_stream_has_the_initial_state(open_journal: Open) -> None:

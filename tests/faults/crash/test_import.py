@@ -69,4 +69,5 @@ def test_killed_import_is_completed_and_exports_its_input(
 
     for line, row in zip(exported, rows, strict=True):
         del line["metadata"]["$imported"]
+        line["at"] = line.pop("at_ns")
         assert {field: line[field] for field in row} == row

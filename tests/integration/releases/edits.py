@@ -34,6 +34,16 @@ def serve(block, name, **options):
 
 
 def consume("""
+_OLD_NAMES = """\
+def old_repr(value):
+    return repr(value).replace(", at_ns=", ", at=")
+
+
+def old_vars(event):
+    return {"at" if name == "at_ns" else name: value for name, value in vars(event).items()}
+
+
+FORMS = {"""
 
 EDITS: dict[str, list[Edit]] = {
     "v1.0.0rc7": [
@@ -57,6 +67,12 @@ EDITS: dict[str, list[Edit]] = {
         # The program needs an automatic drain, which holds the entries that it can't check. `drain` would store them.
         Edit("service.py", "reader.wait(0)", "reader.recover(reader.head(), intents=lambda event: [])"),
         Edit("service.py", '"1").at\n', '"1").at_ns\n'),
+        # These requests showed the event's time as `at`. A program keeps their digests by using the old name.
+        Edit("event_requests.py", "repr(event)", "old_repr(event)"),
+        Edit("event_requests.py", "repr(envelope)", "old_repr(envelope)"),
+        Edit("event_requests.py", "repr(j.load(", "old_repr(j.load("),
+        Edit("event_requests.py", "vars(event)", "old_vars(event)"),
+        Edit("event_requests.py", "FORMS = {", _OLD_NAMES),
         Edit("events.py", "settled_before=clock.now", "older_than=datetime.timedelta(microseconds=1)"),
         Edit("events.py", "import journal.admin", "import datetime"),
         Edit("*.py", "journal.admin.Admin(j)", "j.admin"),
