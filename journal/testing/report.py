@@ -77,7 +77,7 @@ class CrashReport(msgspec.Struct, frozen=True):
         overlooked: Effects that are recorded as uncertain, although the provider had performed them. If a
             `reconcile` lookup asked a `FakeProvider` and still missed the effect, `Violation.reason` is set.
         unreached: Effects that did not happen while another effect is uncertain, which may have stopped the service.
-        skipped: The number of crashes that were not tested, because of `points_max` or because the service did not
+        untested: The number of crashes that were not tested, because of `points_max` or because the service did not
             reach that point again.
         untraced: Files that call the journal, but at whose lines no crash is tested, such as installed packages.
         run_count: How often an effect's function was called in the service's first run. If it is 0, no crash was tested
@@ -91,14 +91,14 @@ class CrashReport(msgspec.Struct, frozen=True):
     uncertain: list[Violation] = []
     overlooked: list[Violation] = []
     unreached: list[Violation] = []
-    skipped: int = 0
+    untested: int = 0
     untraced: list[str] = []
     run_count: int = 1
 
     def __str__(self) -> str:
-        skipped = f" ({self.skipped} skipped)" if self.skipped else ""
+        untested = f" ({self.untested} untested)" if self.untested else ""
         counts = ", ".join(f"{len(getattr(self, category))} {category}" for category in CATEGORIES)
-        lines = [f"{self.crash_count} crashes{skipped}: {counts}"]
+        lines = [f"{self.crash_count} crashes{untested}: {counts}"]
         if self.untraced:
             lines.append(
                 f"note: lines in {', '.join(self.untraced)} are not crash points; "

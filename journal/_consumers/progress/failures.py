@@ -93,7 +93,7 @@ def next_failure(
     count = 1 if has_wait_ended else previous.count + 1  # The rounds of that wait only lengthen its delays.
     grace_ends_at = end_of_grace(cause)
     is_waiting = waits_for_restore(cause) or grace_ends_at is not None
-    is_exhausted = not is_waiting and not retry.allows(count)
+    is_exhausted = not is_waiting and count >= retry.stuck_after
     is_stuck = previous.is_stuck or isinstance(cause, StuckError) or is_exhausted
     failure = _with_cause(ctx, ConsumerFailure(count, is_stuck), cause)
     delay = retry.delay(count, ctx.random())

@@ -36,6 +36,10 @@ def test_new_effect_runs_once_and_is_accepted(j: Journal) -> None:
     assert phases(j, "k") == ["intent", "accepted"]
 
 
+def test_run_can_be_passed_by_position(j: Journal) -> None:
+    assert j.effect("charge", lambda: "receipt") == Accepted("receipt", "run")
+
+
 def test_intent_is_recorded_before_run(j: Journal) -> None:
     seen: list[Any] = []
 

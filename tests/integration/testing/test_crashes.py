@@ -49,7 +49,7 @@ def test_correct_reconcile_never_duplicates_or_loses() -> None:
 
     report = crash_points(partial(charge_service, provider=provider, reconcile=lambda: provider.find(KEY)), provider)
 
-    assert (report.duplicated, report.lost, report.overlooked, report.unreached, report.skipped) == ([], [], [], [], 0)
+    assert (report.duplicated, report.lost, report.overlooked, report.unreached, report.untested) == ([], [], [], [], 0)
     assert {violation.key for violation in report.uncertain} == {KEY}
     assert report.crash_count > len(report.uncertain) > 0
 
@@ -590,7 +590,7 @@ def test_wrong_reconcile_is_caught() -> None:
 
     assert {(violation.key, violation.count, violation.expected) for violation in report.duplicated} == {(KEY, 2, 1)}
     assert report.crash_count == 6
-    assert 0 < report.skipped < 20
+    assert 0 < report.untested < 20
 
 
 def test_lookup_that_finds_a_result_after_a_refusal_has_not_overlooked_it() -> None:

@@ -7,12 +7,14 @@ comment, so each rejected call comes after a correct one, which shows that the r
 # pyright: reportUnusedExpression=false
 
 from datetime import datetime, timedelta
-from typing import assert_type
+from typing import Any, assert_type
 
 import journal
 import journal.admin
 from journal import AsyncJournal, Attempt, Committed, Envelope, Intent, Journal, Reducer, Retry, Settled, Stop
 from journal.admin import Admin, Applied, CursorMove, CursorStatus, EffectDetail, Status
+from journal.contrib.sql import ReadModel
+from journal.testing import CrashReport, ManualClock
 from journal.values import EffectRecord
 
 
@@ -173,3 +175,15 @@ def times(event: Committed, envelope: Envelope, record: EffectRecord, settled: S
     if settled.stopped:
         assert_type(settled.stopped.retry_at, datetime | None)
     attempt.not_after  # type: ignore[attr-defined]
+
+
+def removed_after_rc8(report: CrashReport, retry: Retry, clock: ManualClock, connect: Any, apply: Any) -> None:
+    report.untested
+    report.skipped  # type: ignore[attr-defined]
+    retry.allows  # type: ignore[attr-defined]
+
+    clock.advance(5)
+    clock.advance(seconds=5)  # type: ignore[call-arg]
+
+    ReadModel("sales", connect, apply, reset=[])
+    ReadModel("sales", connect, function=apply, reset=[])  # type: ignore[call-arg]
