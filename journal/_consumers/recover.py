@@ -27,7 +27,7 @@ from journal.values import Committed
 from recovery import Settled
 from recovery.settler import ANSWERS
 from recovery.source import OnOrphaned, WalkOptions
-from recovery.walker import Walker
+from recovery.walker import walk
 
 
 def recover(
@@ -39,7 +39,7 @@ def recover(
     source = JournalSource(ctx, hooks, options, UnfinishedEffects(ctx, options.on_orphaned), recovery_deadline=deadline)
     yield from record_hooks(ctx, hooks)
     cursor = yield from source.seek(from_cursor)
-    settled = yield from Walker(source, cursor, options).walk()
+    settled = yield from walk(source, cursor, options)
     return (yield from source.finish(settled))
 
 

@@ -35,7 +35,7 @@ from journal.values import Committed
 from recovery import Settled, Stop
 from recovery.intents import OUTCOMES
 from recovery.source import WalkOptions
-from recovery.walker import Walker
+from recovery.walker import walk
 
 Start = Literal["beginning", "end"]
 
@@ -183,7 +183,7 @@ class EffectRounds:
             source = RoundSource(ctx, self._hooks, options, unfinished, cursor=cursor, fence=fence)
             on_progress = cursor.note_progress
         start = yield from source.seek(after, through)
-        settled = yield from Walker(source, start, with_cursor(options, cursor), on_progress=on_progress).walk()
+        settled = yield from walk(source, start, with_cursor(options, cursor), on_progress)
         result = yield from source.finish(settled, next_parked)
         for name in OUTCOMES:
             self._counts[name] += getattr(settled, name)

@@ -6,17 +6,17 @@ from typing import Any
 from unittest import mock
 
 from journal._core.requests import Callback, Steps
-from recovery.walker import Walker
+from recovery.settler import Settler
 
 
 @contextlib.contextmanager
 def after_each_event(action: Callable[[int], object]) -> Iterator[None]:
     """Call `action` with the position of each event that has ended, before the walk continues or saves its result."""
-    end = Walker._end
+    count = Settler.count
 
-    def end_and_act(walker: Any, work: Any) -> Steps[None]:
-        yield from end(walker, work)
+    def count_and_act(settler: Any, work: Any) -> Steps[None]:
+        yield from count(settler, work)
         yield Callback(action, (work.committed.position,))
 
-    with mock.patch.object(Walker, "_end", end_and_act):
+    with mock.patch.object(Settler, "count", count_and_act):
         yield

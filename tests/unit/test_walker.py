@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from typing import NamedTuple, TypeVar
+from functools import partial
+from random import Random
+from typing import Any, NamedTuple, TypeVar
+
+from hypothesis import given, settings, strategies as st
 
 from recovery import Execute, Intent, Settled
-from recovery.requests import Steps
+from recovery.requests import Block, Spawn, Steps
 from recovery.source import EffectEnding, Unsettled, WalkOptions, Work
-from recovery.walker import Walker
+from recovery.walker import walk
 
 T = TypeVar("T")
 
@@ -17,6 +21,10 @@ T = TypeVar("T")
 def done(value: T) -> Steps[T]:
     yield from ()
     return value
+
+
+class ApplicationError(Exception):
+    pass
 
 
 class Order(NamedTuple):
@@ -53,16 +61,18 @@ class FakeEffect:
 
 @dataclass
 class FakeSource:
-    pages: list[list[Order]]
+    pages: list[list[Order] | Exception]
     calls: list[str] = field(default_factory=list)
 
     def read_page(self) -> Steps[list[Work[Order, FakeEffect]]]:
         page = self.pages.pop(0) if self.pages else []
+        if isinstance(page, Exception):
+            raise page
         return done([Work(order) for order in page])
 
     def prepare(self, item: Intent | Execute, work: Work[Order, FakeEffect]) -> FakeEffect:
         assert isinstance(item, Intent)
-        return FakeEffect(item, str(item.key).encode(), self.calls)
+        return FakeEffect(item, str(item.key).encode(), self.calls, is_accepted=item.request == "accepted")
 
     def prefetch(self, items: list[FakeEffect]) -> Steps[None]:
         return done(None)
@@ -80,15 +90,41 @@ class FakeSource:
         yield from ()
 
 
-def perform(steps: Steps[Settled]) -> Settled:
-    """Run a walk that requests only callbacks."""
-    try:
-        request = next(steps)
-        while True:
-            request = steps.send(request.function(*request.arguments))
-    except StopIteration as end:
-        settled: Settled = end.value
-        return settled
+@dataclass
+class Task:
+    """A walk or one of its workers, with the result of its last request."""
+
+    steps: Steps[Any]
+    on_end: Callable[[BaseException | None], None] | None = None
+    resume: Callable[[], Any] | None = None
+
+    def take_step(self, tasks: list[Task]) -> None:
+        request = self.resume() if self.resume else next(self.steps)
+        self.resume = partial(self.steps.send, None)
+        if isinstance(request, Spawn):
+            tasks.append(Task(request.steps, request.on_end))
+        elif not isinstance(request, Block):  # A `Block` may end early for no reason.
+            try:
+                self.resume = partial(self.steps.send, request.function(*request.arguments))
+            except ApplicationError as error:
+                self.resume = partial(self.steps.throw, error)
+
+
+def perform(steps: Steps[Settled], seed: int = 0) -> Settled:
+    """Run a walk. It takes turns with its workers in an order that depends on the seed."""
+    random = Random(seed)
+    tasks = [Task(steps)]
+    while True:
+        task = random.choice(tasks)
+        try:
+            task.take_step(tasks)
+        except StopIteration as end:
+            tasks.remove(task)
+            if task.on_end is None:
+                assert tasks == []
+                settled: Settled = end.value
+                return settled
+            task.on_end(None)
 
 
 def test_walk_announces_the_next_effect_of_an_event_and_withdraws_it_after_a_failure() -> None:
@@ -97,7 +133,7 @@ def test_walk_announces_the_next_effect_of_an_event_and_withdraws_it_after_a_fai
     def intents(order: Order) -> list[Intent]:
         return [Intent(order.op_id, lambda: "failed" if order.op_id == "bob" else "ran"), Intent("mail", lambda: "ran")]
 
-    settled = perform(Walker(source, 0, WalkOptions(intents=intents)).walk())
+    settled = perform(walk(source, 0, WalkOptions(intents=intents)))
 
     assert source.calls == [
         "settle ann, then mail",
@@ -108,3 +144,104 @@ def test_walk_announces_the_next_effect_of_an_event_and_withdraws_it_after_a_fai
     ]
     assert settled.stopped is not None
     assert (settled, settled.ran, settled.stopped.op_id, settled.stopped.reason) == (3, 2, "bob", "failed")
+
+
+class Step(NamedTuple):
+    """How one effect ends. With "error", `intents` raises when it gets there. With "skip", `on_unresolved` stops."""
+
+    ending: str
+    passes_uncertain: bool
+
+
+class Script(NamedTuple):
+    """What `intents` does for one event, and what goes wrong around the event."""
+
+    steps: list[Step]
+    is_generator: bool
+    ends_page: bool
+    fault: str | None
+
+
+ENDINGS = [*["ran", "accepted", "reused", "reconciled"] * 6, *["permanent", "unwanted", "handled", "uncertain"] * 2]
+STOPS = ["failed", "unresolved", "conflict", "skip", "error"]
+FAULTS = [*[None] * 30, "reading", "saving", "timeout"]
+SCRIPTS = st.builds(
+    Script,
+    steps=st.lists(st.builds(Step, st.sampled_from(ENDINGS + STOPS), st.booleans()), max_size=3),
+    is_generator=st.booleans(),
+    ends_page=st.booleans(),
+    fault=st.sampled_from(FAULTS),
+)
+
+
+class History:
+    """Plays the events of one stream, at every third position."""
+
+    def __init__(self, scripts: list[Script]) -> None:
+        self.scripts = {3 * number: script for number, script in enumerate(scripts, 1)}
+        self.source = FakeSource(self.pages())
+        self.saved: list[int] = []
+
+    def pages(self) -> list[list[Order] | Exception]:
+        pages: list[list[Order] | Exception] = []
+        page: list[Order] = []
+        for position, script in self.scripts.items():
+            page.append(Order(position, f"order {position}"))
+            if script.ends_page or script.fault == "reading":
+                pages.append(page)
+                page = []
+            if script.fault == "reading":
+                pages.append(ApplicationError(f"reading after {position}"))
+        return [*pages, page]
+
+    def intents(self, order: Order) -> Iterable[Intent]:
+        self.source.calls.append(f"intents of {order.op_id}")
+        intents = self.generate(order)
+        return intents if self.scripts[order.position].is_generator else list(intents)
+
+    def generate(self, order: Order) -> Iterable[Intent]:
+        for number, step in enumerate(self.scripts[order.position].steps):
+            key = f"{order.op_id}, step {number}"
+            if step.ending == "error":
+                raise ApplicationError(key)
+            compensation = Intent(f"undo {key}", lambda: "ran")
+            yield Intent(
+                key,
+                partial(str, step.ending),
+                request=step.ending,
+                on_uncertain="continue" if step.passes_uncertain else "stop",
+                on_permanent_failure=partial(handle, compensation) if step.ending == "handled" else None,
+            )
+
+    def must_stop(self) -> bool:
+        return any(self.scripts[cursor].fault == "timeout" for cursor in self.saved)
+
+    def save(self, cursor: int) -> Steps[None]:
+        if self.scripts[cursor].fault == "saving":
+            raise ApplicationError(f"saving {cursor}")
+        self.saved.append(cursor)
+        return done(None)
+
+    def walk(self, concurrency: int, seed: int) -> object:
+        """Return the result or the error, with the cursors that were saved and all that was done."""
+        options = WalkOptions(
+            intents=self.intents,
+            on_unresolved=lambda intent, _: "skip" if intent.request == "skip" else "retry",
+            must_stop=self.must_stop,
+            concurrency=concurrency,
+        )
+        try:
+            settled = perform(walk(self.source, 0, options, self.save), seed)
+        except ApplicationError as error:
+            return str(error), self.saved, self.source.calls
+        return int(settled), vars(settled), self.saved, self.source.calls
+
+
+def handle(compensation: Intent, _error: object) -> list[Intent]:
+    return [compensation]
+
+
+@settings(max_examples=300, deadline=None)
+@given(scripts=st.lists(SCRIPTS, max_size=10), seed=st.integers(0, 1000))
+def test_both_walks_give_the_same_cursor_stop_and_effects_for_one_stream(scripts: list[Script], seed: int) -> None:
+    assert History(scripts).walk(concurrency=4, seed=seed) == History(scripts).walk(concurrency=1, seed=seed)
