@@ -51,6 +51,9 @@ class StoreAdmin(BlockingApi):
     in `await asyncio.to_thread(j.store.backup, "orders.backup")`. `log` and `verify` do their work while you iterate,
     so iterate in that thread too: `await asyncio.to_thread(lambda: list(j.store.verify()))`. Cancelling the task
     doesn't stop the thread.
+
+    `backup`, `verify` and `import_events` are stable. The other methods are provisional, so a minor release may change
+    them.
     """
 
     def stats(self) -> values.Stats:
@@ -116,7 +119,7 @@ class StoreAdmin(BlockingApi):
         """Delete old events with their IDs and effects, so that the journal stops growing. This cannot be undone.
 
         Call it regularly in your service, which has the reducers and the logging. To remove a person's data, use
-        `Admin.erase_stream` instead. This method is provisional, so a minor release may change it.
+        `Admin.erase_stream` instead.
 
         **If you append a forgotten ID again, it's stored as a new event and its effects run again.** Choose a period
         that outlasts all of your clients' retries. It must also cover the time during which a later event might need an

@@ -26,8 +26,6 @@ class Execute:
     metadata. `Settled` counts a command in `ran` or `reused`. An `on_unresolved` function is asked before it runs, and
     gets an `Intent` that stands for it, with the key `event.effect_key("journal.command", name)`.
 
-    This class is provisional.
-
     Args:
         command: A module-level function, as in `Journal.execute`.
         *arguments: The command's arguments after the transaction, as in `Journal.execute`.

@@ -51,8 +51,7 @@ def release(
     A stream that has lost an operator's decision, or received other events before the confirmation, is only released by
     its name. Repeat that decision or check those events first.
 
-    It's an error to name a stream or a consumer that isn't held, and nothing is released then. This command is
-    provisional.
+    It's an error to name a stream or a consumer that isn't held, and nothing is released then.
     """
     with change_options.open_admin(path, log) as admin:
         if give_up:

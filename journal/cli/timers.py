@@ -30,8 +30,6 @@ def release_timers(
     timer that is just as late, such as the next renewal, that one is held again.
 
     The command also rebuilds the queue of timers if `journal status` reports it as damaged.
-
-    This command is provisional.
     """
     with change_options.open_admin(path, log) as admin:
         count = admin.release_timers(actor=actor, reason=reason)
@@ -67,8 +65,6 @@ def cancel_timer(
     again.
 
     Exits with 1 if there is no such timer, for example because it has just fired.
-
-    This command is provisional.
     """
     with common.open_journal(path, readonly=False, log=log) as j:
         op_id = _find_id(j.timers(stream), timer)
