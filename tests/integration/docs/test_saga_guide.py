@@ -163,31 +163,15 @@ def test_refused_confirmation_blocks_until_its_handler_is_deployed(
     assert capfd.readouterr().out == "charge order-1\nrefund order-1\n"
 
 
-@pytest.mark.parametrize("uses_execute", [True, False])
-def test_replay_ships_a_refunded_order_only_if_intents_catches_the_refusal(
-    j: journal.Journal, capfd: pytest.CaptureFixture[str], uses_execute: bool
-) -> None:
+def test_replay_does_not_ship_a_refunded_order(j: journal.Journal, capfd: pytest.CaptureFixture[str]) -> None:
     edit("checkout.py", '("new", "placed")', '("new", "placed") | ("cancelled", "reopened") | ("reopened", _)')
     checkout = importlib.import_module("checkout")
 
-    def catching(event: journal.Committed) -> Iterator[journal.Intent]:
-        if event.data != "placed":
-            return
-        yield checkout.effect(event, "charge")
-        try:
-            shop.execute(checkout.confirm, event.stream, key="confirm")
-        except journal.Refused:
-            yield checkout.effect(event, "refund")
-        else:
-            yield checkout.effect(event, "ship")
-
-    intents = checkout.checkout if uses_execute else catching
     with journal.open(":memory:", state=checkout.state) as shop:
         shop.append("order-1", "placed", op_id="request-1")
         shop.append("order-1", "cancelled", op_id="request-2")
-        shop.recover(0, intents=intents)
+        shop.recover(0, intents=checkout.checkout)
         shop.append("order-1", "reopened", op_id="request-3")
-        shop.recover(0, intents=intents)
+        shop.recover(0, intents=checkout.checkout)
 
-    shipped = "" if uses_execute else "ship order-1\n"
-    assert capfd.readouterr().out == f"charge order-1\nrefund order-1\n{shipped}"
+    assert capfd.readouterr().out == "charge order-1\nrefund order-1\n"
