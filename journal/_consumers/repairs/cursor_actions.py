@@ -247,7 +247,8 @@ def deletion(reader: _storage.Reader, name: str, action: ActionRow) -> Change:
         replace(last, action="dismiss", at=action.at, actor=action.actor, reason=action.reason)
         for last in passed.values()
     ]
-    return replace(action, action="delete"), *dismissals, None
+    actions = (replace(action, action="delete"), *dismissals)
+    return *actions, None
 
 
 def commit(

@@ -638,7 +638,7 @@ def test_function_that_chooses_an_events_effects_cannot_execute(shop: Shop, plac
         return False if place == "give_up_if" else []
 
     charge = partial(Intent, "charge", raising(Boom("declined")), idempotent=False, permanent=Boom)
-    intents = {
+    intents: dict[str, Any] = {
         "intents": choose,
         "on_permanent_failure": lambda _: [charge(on_permanent_failure=choose)],
         "on_refused": lambda _: [Execute(refuse, name="confirm", on_refused=choose)],
@@ -723,6 +723,6 @@ def test_thread_that_intents_has_started_may_execute_once_intents_has_returned(s
         return []
 
     shop.j.recover("orders", intents=intents)
-    contexts[0].run(shop.j.execute, reserve, "order-1", key="reserve-1")
+    contexts[0].run(lambda: shop.j.execute(reserve, "order-1", key="reserve-1"))
 
     assert shop.stock == ["reserved for order-1"]

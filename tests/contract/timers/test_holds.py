@@ -4,12 +4,11 @@ from datetime import datetime
 
 import pytest
 
-from journal import Committed, Intent, Journal, Transaction
+from journal import Committed, Execute, Journal, Transaction
 from journal._timers import rows
 from journal.errors import JournalBusyError
 from journal.testing import ManualClock
 from tests.contract.timers.shop import BY_ANN, DAY, HOUR, START, events, note, set_renewal, states
-from tests.support.async_adapter import blocking
 from tests.support.races import Races
 from tests.support.stubs import RecordingLogger
 
@@ -51,11 +50,9 @@ def test_release_after_a_long_outage_lets_all_due_timers_fire(j: Journal, clock:
 
 
 def test_two_releases_with_the_clock_ten_years_ahead_give_two_charges(j: Journal, clock: ManualClock) -> None:
-    def renew(event: Committed) -> list[Intent]:
-        j_sync.execute(set_renewal, "plan", START + (event.sequence + 1) * 30 * DAY, key=f"paid:{event.op_id}")
-        return []
+    def renew(event: Committed) -> list[Execute]:
+        return [Execute(set_renewal, "plan", START + (event.sequence + 1) * 30 * DAY, name="renew")]
 
-    j_sync = blocking(j)
     j.execute(set_renewal, "plan", START + 30 * DAY, key="start")
     clock.advance(3_650 * DAY)
     for _ in range(2):
@@ -145,12 +142,9 @@ def test_timer_that_waited_behind_a_failing_one_never_holds_other_streams(
 
 
 def test_command_on_a_held_stream_fails_only_its_own_event_in_a_consumer(j: Journal) -> None:
-    def intents(event: Committed) -> list[Intent]:
-        if event.data == "joined":
-            j_sync.execute(note, event.stream, key=event.stream)
-        return []
+    def intents(event: Committed) -> list[Execute]:
+        return [Execute(note, event.stream, name="note")] if event.data == "joined" else []
 
-    j_sync = blocking(j)
     j.schedule("ann", "imported", op_id="1", at=START - 8 * DAY)
     j.append("ann", "joined", op_id="2")
     healthy = j.append("bob", "joined", op_id="2")

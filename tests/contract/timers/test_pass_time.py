@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 import journal
-from journal import Committed, Intent
+from journal import Committed, Execute, Intent
 from journal.testing import ManualClock, pass_time, pass_time_async
 from tests.contract.timers.shop import DAY, ORDERS, START, set_renewal
 
@@ -14,10 +14,9 @@ from tests.contract.timers.shop import DAY, ORDERS, START, set_renewal
 def test_each_timer_fires_at_its_own_time_and_can_set_the_next(path: Any, clock: ManualClock) -> None:
     start = clock.now
 
-    def renew(event: Committed) -> list[Intent]:
+    def renew(event: Committed) -> list[Execute]:
         days = {1: 29, 2: 60, 3: 90}[event.sequence]  # The second timer is due as soon as it is set.
-        j.execute(set_renewal, "plan", START + days * DAY, key=event.op_id)
-        return []
+        return [Execute(set_renewal, "plan", START + days * DAY, name="renew")]
 
     with journal.open(path, clock=clock) as j:
         j.execute(set_renewal, "plan", START + 30 * DAY, key="start")

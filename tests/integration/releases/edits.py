@@ -66,6 +66,13 @@ EDITS: dict[str, list[Edit]] = {
         Edit("*.py", "each.action", 'each.action.replace("park", "skip")'),
         # The program needs an automatic drain, which holds the entries that it can't check. `drain` would store them.
         Edit("service.py", "reader.wait(0)", "reader.recover(reader.head(), intents=lambda event: [])"),
+        # `intents` can't call `execute` any more. In a step, the command keeps its key, which an `Execute` wouldn't.
+        Edit(
+            "service.py",
+            'j.execute(close, event.stream, outcome, key=f"close {event.stream}")',
+            'j.step(event.effect_key("close"), '
+            'lambda: len(j.execute(close, event.stream, outcome, key=f"close {event.stream}")))',
+        ),
         Edit("service.py", '"1").at\n', '"1").at_ns\n'),
         # These requests showed the event's time as `at`. A program keeps their digests by using the old name.
         Edit("event_requests.py", "repr(event)", "old_repr(event)"),

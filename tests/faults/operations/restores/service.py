@@ -155,7 +155,7 @@ class Service:
             yield step("ship", permanent=SoldOutError, on_permanent_failure=lambda _: [step("refund")])
         elif order.route == "chain" and order.action == "send":
             follow_up = order.then("follow")
-            self.j.execute(place, follow_up, key=follow_up.name)
+            self.j.step(event.effect_key("follow"), lambda: len(self.j.execute(place, follow_up, key=follow_up.name)))
 
     def _resolve(self, record: EffectRecord, outcome: Accepted[str] | NotPerformed) -> None:
         resolve = partial(
