@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from journal._core.requests import Log, Steps
 from journal._effects import intents, ledger
+from journal._effects.after_restore import lost_attempts
 from journal._effects.calls import EffectCall, Progress
 from journal._effects.ledger import State
 from journal._format.records import CLEARED, OUT_OF_TIME, UNWANTED, VIA_RESOLVE, GiveUpCause, StoredEffectEvent
@@ -30,15 +31,21 @@ _GAVE_UP_BEFORE_RESTORE: Final = (
 )
 
 
-def check_lost_give_up(call: EffectCall) -> None:
-    """Raise `EffectConflictError` if the old logs show that the effect gave up, but perhaps for another event."""
+def check_lost_give_up(call: EffectCall, state: State | None) -> Steps[None]:
+    """Raise if the old logs show that the effect gave up, but perhaps for another event."""
     if call.logged is None or not call.logged.gave_up or call.event is None:
         return
     # An event that was lost too has come back at another position, so only a key from `effect_key` still identifies it.
     identity = (call.event.stream, call.event.epoch, call.event.op_id)
     has_own_key = isinstance(call.key, tuple) and call.key[: len(identity)] == identity
-    if not has_own_key and call.logged.gave_up_for != call.event_position:
-        raise EffectConflictError(call.key, _GAVE_UP_BEFORE_RESTORE)
+    if has_own_key or call.logged.gave_up_for == call.event_position:
+        return
+    if call.logged.gave_up == UNWANTED and call.is_unwanted is not None:
+        if (yield from call.is_unwanted()):  # Then it doesn't matter which event the logs mean.
+            return
+        if call.is_held:  # An order comes back before its cancellation does.
+            yield from lost_attempts.raise_waiting(call, state)
+    raise EffectConflictError(call.key, _GAVE_UP_BEFORE_RESTORE)
 
 
 def find_cause(progress: Progress, state: State | None) -> Steps[GiveUpCause | None]:

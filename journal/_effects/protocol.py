@@ -180,7 +180,7 @@ def _decide(
     if review.changed and would_reach_provider:
         raise changes.error_for(call, review.changed)
     if would_reach_provider:
-        giving_up.check_lost_give_up(call)
+        yield from giving_up.check_lost_give_up(call, progress.last_seen)
     if review.must_wait and would_reach_provider:
         yield from lost_attempts.raise_waiting(call, progress.last_seen)
     return verdict, state, owner, review.suspicion

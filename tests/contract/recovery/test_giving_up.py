@@ -11,7 +11,7 @@ import psycopg
 import pytest
 
 import journal
-from journal import EffectFailedError, Intent, Journal, NotPerformed, Retry, RetryAfter
+from journal import EffectFailedError, Intent, Journal, NotPerformed, Retry, RetryAfter, Stop
 from journal.cli.postgres import mark_restored
 from journal.errors import EffectConflictError
 from journal.values import EffectRecord
@@ -566,11 +566,12 @@ class RestoredBadges(Badges):
         self.issue()
         self.j.store.backup(folder / "backup")
 
-    def restore(self) -> None:
+    def restore(self, *, releases: bool = True) -> None:
         journal.restore(self._folder / "backup", self._path, clock=self.clock)
         self.j = self._open_journal(state=HAS_ENDED)
         self.j.admin.confirm_restored(logs=[self._folder / "old.log"], actor="ann", reason="restored")
-        self.admin.release(give_up=True, **BY)
+        if releases:
+            self.admin.release(give_up=True, **BY)
         self.wait(GRACE)
         self.sent.clear()
         self.handled.clear()
@@ -632,6 +633,63 @@ def test_lost_give_up_of_a_shared_key_applies_only_to_its_own_event(
     assert restored.stop_reason() == reason
 
     assert (restored.sent, len(restored.handled)) == ([], has_handler and reason is None)
+
+
+@pytest.mark.parametrize("has_handler", [False, True])
+def test_cancelled_badge_that_is_resubmitted_gives_up_its_business_key_again(
+    restored: RestoredBadges, has_handler: bool
+) -> None:
+    restored.recover()
+    restored.options["key"] = ("account", "ann")
+    if has_handler:
+        restored.add_handler()
+    restored.issue("badge-2")
+    restored.end("badge-2")
+    restored.recover()
+    restored.restore(releases=False)
+
+    def recover() -> Stop | None:
+        return restored.j.recover(0, intents=restored.intents, stream="badge-2").stopped
+
+    restored.issue("badge-2")
+    stop = recover()
+    assert stop is not None
+    assert (stop.reason, getattr(stop.error, "reason", None)) == ("unresolved", "restored")
+    restored.end("badge-2")
+
+    assert (recover(), restored.sent, len(restored.handled)) == (None, ["revoke"], has_handler)
+    assert [entry.gave_up for entry in restored.j.store.history(("account", "ann"))] == ["Unwanted"]
+
+
+def test_lost_give_up_of_a_business_key_is_a_conflict_if_it_ran_out_of_time(restored: RestoredBadges) -> None:
+    restored.recover()
+    restored.options |= {"key": ("account", "ann"), "give_up_after": DAY}
+    restored.trouble = "down"
+    restored.issue("badge-2")
+    for _ in range(3):
+        restored.recover()
+        restored.wait(DAY)
+    restored.restore()
+    restored.issue("badge-2")
+    restored.end("badge-2")
+
+    stop = restored.j.recover(0, intents=restored.intents, stream="badge-2").stopped
+
+    assert (stop and stop.reason, restored.sent) == ("conflict", [])
+
+
+def test_lost_give_up_of_a_business_key_is_a_conflict_for_an_intent_without_a_condition(
+    restored: RestoredBadges,
+) -> None:
+    restored.recover()
+    restored.options["key"] = ("account", "ann")
+    restored.issue("badge-2")
+    restored.end("badge-2")
+    restored.recover()
+    restored.restore()
+    restored.options["give_up_if"] = None
+
+    assert (restored.stop_reason(), restored.sent) == ("conflict", [])
 
 
 def test_resubmitted_event_keeps_its_lost_give_up(restored: RestoredBadges) -> None:
