@@ -12,6 +12,7 @@ import msgspec
 from journal._consumers.events.source import JournalSource
 from journal._consumers.events.unfinished_effects import UnfinishedEffects
 from journal._consumers.progress.cursor_rows import CursorView
+from journal._consumers.progress.failures import is_refused_by_hold
 from journal._core import requests
 from journal._core.validation import (
     check_choice,
@@ -67,7 +68,12 @@ def prepare_options(ctx: requests.Context, options: WalkOptions[Committed]) -> W
         raise ValueError(f"ordered_by must be 'stream', None or a function of the event, not {ordered_by!r:.80}")
     intents = _unless_imported(options.intents)
     return msgspec.structs.replace(
-        options, stream=stream, intents=intents, ordered_by=ordered_by, is_async=ctx.is_async
+        options,
+        stream=stream,
+        intents=intents,
+        ordered_by=ordered_by,
+        is_wait=is_refused_by_hold,
+        is_async=ctx.is_async,
     )
 
 

@@ -614,6 +614,47 @@ def test_refusal_on_the_state_of_a_held_stream_starts_no_handler(service: Servic
     assert (service.release(), service.recover(intents), handler.count) == (1, None, 0)
 
 
+@pytest.mark.parametrize("cursor", [0, "books"])
+@pytest.mark.parametrize("concurrency", [1, 2])
+@pytest.mark.parametrize("is_generator", [False, True])
+def test_recover_stops_instead_of_raising_if_intents_writes_to_a_held_stream(
+    service: Service, cursor: int | str, concurrency: int, is_generator: bool
+) -> None:
+    def return_intents(event: Committed) -> list[Intent]:
+        if event.data == "owed":
+            service.j.append("books", "noted", op_id=event.stream)
+        return []
+
+    def yield_intents(event: Committed) -> Iterator[Intent]:
+        yield from return_intents(event)
+
+    def recover() -> journal.Settled:
+        intents = yield_intents if is_generator else return_intents
+        start: dict[str, Any] = {"start": "beginning"} if cursor else {}
+        return service.j.recover(cursor, intents=intents, concurrency=concurrency, **start)
+
+    def open_books() -> object:
+        return service.j.append("books", "opened", op_id="1")
+
+    position = service.owe("ann")
+    service.lose(lambda: (open_books(), recover()))
+
+    stop = recover().stopped
+
+    assert stop is not None
+    assert (stop.position, stop.reason, type(stop.error)) == (position, "failed", JournalBusyError)
+    open_books()
+    assert (recover().stopped, service.release()) == (None, 1)
+
+
+def test_recover_still_raises_if_intents_finds_a_journal_busy_for_another_reason(service: Service) -> None:
+    service.owe("ann")
+    service.lose(lambda: service.owe("bob"))
+
+    with pytest.raises(JournalBusyError):
+        service.recover(Stub(JournalBusyError("other.journal", 7)))
+
+
 # A hold affects only its own stream
 
 
