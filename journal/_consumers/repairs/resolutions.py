@@ -92,7 +92,7 @@ def tell_consumer(
 
 
 def wake_held_events(ctx: Context) -> Steps[None]:
-    """End the backoff of the events that have waited for a restore, because their streams may have been released."""
+    """End the backoff of the events that have waited for a restore, after a confirmation or a release."""
     for saved in (yield from Read(read_cursors, is_long=True)):
         positions = yield from Read(partial(_find_held_events, saved.name), is_long=True)
         for page in pages(positions):

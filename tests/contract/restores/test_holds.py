@@ -690,6 +690,19 @@ def test_release_wakes_a_consumer_in_its_backoff(service: Service, concurrency: 
         wait_until(lambda: service.paid == ["ann"])
 
 
+@pytest.mark.parametrize("concurrency", [1, 4])
+def test_confirmation_wakes_a_consumer_in_its_backoff(service: Service, concurrency: int) -> None:
+    service.owe("ann")
+    service.back_up()
+    service.restore()
+    options: dict[str, Any] = {"concurrency": concurrency, "retry": Retry(initial=3600, maximum=3600)}
+
+    with service.j.consumer("payouts", intents=service.intents, **options):
+        wait_until(lambda: service.admin.status().cursors[0].reason == "restored")
+        service.confirm()
+        wait_until(lambda: service.paid == ["ann"])
+
+
 def test_held_effect_is_looked_up_once(service: Service) -> None:
     service.owe("ann")
     service.lose(lambda: service.j.append("ann", "moved house", op_id="1"))
