@@ -1,7 +1,7 @@
 """The streams and consumers that a restore holds, because they have lost something.
 
-A held stream accepts only the events that it has lost, starts no effect and fires no timer. A held consumer starts no
-effect. `journal._restore` creates and releases the holds, and this module lets everything else respect them.
+A held stream accepts only its next lost event, starts no effect and fires no timer. A held consumer starts no effect.
+`journal._restore` creates and releases the holds, and this module lets everything else respect them.
 """
 
 from __future__ import annotations
@@ -9,9 +9,20 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from journal._core.requests import Context
-from journal._format.records import HoldSubject
+from journal._format.records import HoldSubject, OperationRecord
 from journal._format.tables import EARLY_COMMANDS, HOLDS, LOST_IDS
-from journal._storage import STREAMS, Reader, decode_row, digest, encode, prefix_end, read_restored
+from journal._storage import (
+    STREAMS,
+    Reader,
+    decode_row,
+    digest,
+    encode,
+    prefix_end,
+    read_restored,
+    read_together,
+    read_value,
+    scan_all,
+)
 from journal._support.marks import HELD_BY_RESTORE, add_mark
 from journal.errors import JournalBusyError
 
@@ -40,10 +51,10 @@ def is_held(reader: Reader, stream: str, consumer: str = "") -> bool:
 
 def is_restoring(reader: Reader) -> bool:
     """Return whether a restore has yet to end, because it is unconfirmed or still holds something."""
-    restore = read_restored(reader)
+    restore, hold_rows = read_together(reader, read_restored, lambda each: each.scan(HOLDS, prefix_end(HOLDS), 1))
     if restore is None:
         return False
-    return not restore.confirmed_at or bool(reader.scan(HOLDS, prefix_end(HOLDS), 1))
+    return not restore.confirmed_at or bool(hold_rows)
 
 
 def with_waiting_timers(reader: Reader, streams: Collection[str]) -> set[str]:
@@ -55,7 +66,7 @@ def with_waiting_timers(reader: Reader, streams: Collection[str]) -> set[str]:
 
 
 def check_request(ctx: Context, ids: list[tuple[str, str]], used_streams: Iterable[str], reader: Reader) -> None:
-    """Raise `JournalBusyError` if a request that wasn't lost would change a held stream, or rely on its state.
+    """Raise `JournalBusyError` if a request would change or rely on a held stream, and isn't its next lost one.
 
     `ids` has the stream and the `op_id` of each new event. `used_streams` are all those that a command has used.
     """
@@ -65,18 +76,32 @@ def check_request(ctx: Context, ids: list[tuple[str, str]], used_streams: Iterab
         streams += used_streams
     if held := held_among(reader, streams):
         raise _refusal(ctx, min(held))
+    lost_events = [(stream, decode_row(row, int)) for (stream, _), row in zip(ids, lost_rows, strict=True) if row]
+    _check_order(ctx, lost_events, reader)
 
 
-def check_turn(ctx: Context, first_ids: list[tuple[str, str]], reader: Reader) -> None:
-    """Raise `JournalBusyError` if a lost event would overtake an earlier one of its stream, which is still missing.
+def _check_order(ctx: Context, lost_events: list[tuple[str, int]], reader: Reader) -> None:
+    """Raise `JournalBusyError` if an event would overtake an earlier lost one. Each is a stream and a logged sequence.
 
-    `first_ids` has the stream and the `op_id` of a command's first event in each stream.
+    Only an event that the logs show can be overtaken. The stream wouldn't accept any other, so waiting for it would
+    keep the later events out, even a cancellation, until the release lets the stream's timers fire.
     """
-    for stream, op_id in first_ids:
-        lost, last = reader.get([lost_id_key(stream, op_id), STREAMS + stream.encode()])
-        next_sequence = 1 if last is None else int.from_bytes(last.value) + 1
-        if lost is not None and next_sequence < decode_row(lost, int):
+    reached = {stream: _reached_sequence(reader, stream) for stream in dict(lost_events)}
+    for stream, sequence in lost_events:
+        skipped = range(reached[stream] + 1, sequence)
+        rows = scan_all(reader, LOST_IDS + digest(stream.encode())) if skipped else ()
+        if any(decode_row(row, int) in skipped for row in rows):
             raise _refusal(ctx, stream)
+        reached[stream] = max(reached[stream] + 1, sequence)
+
+
+def _reached_sequence(reader: Reader, stream: str) -> int:
+    """Return the sequence of a stream's last event, or its logged sequence if a gap in the logs makes that higher."""
+    (last,) = reader.get([STREAMS + stream.encode()])
+    record = None if last is None else reader.read_records([last.position])[0].record
+    if not isinstance(record, OperationRecord):  # The stream is new, or was reset or forgotten before the backup.
+        return 0
+    return max(record.sequence, read_value(reader, lost_id_key(stream, record.op_id), int) or 0)
 
 
 def early_command_rows(ids: list[tuple[str, str]], reader: Reader) -> list[tuple[bytes, bytes]]:
@@ -88,16 +113,16 @@ def early_command_rows(ids: list[tuple[str, str]], reader: Reader) -> list[tuple
 
 
 def check_refused_command(ctx: Context, op_id: str, used_streams: Collection[str], reader: Reader) -> None:
-    """Raise `JournalBusyError` if a command that wasn't lost has been refused because of a held stream's state.
+    """Raise `JournalBusyError` if a command may only have been refused because a held stream lacks something.
 
     `op_id` is the ID that its first event would have had.
     """
     held = held_among(reader, used_streams)
-    if held and not any(reader.get([lost_id_key(stream, op_id) for stream in used_streams])):
-        raise _refusal(ctx, min(held))
+    lost_ids = [(stream, op_id) for stream in sorted(held) if any(reader.get([lost_id_key(stream, op_id)]))]
+    check_request(ctx, lost_ids, held, reader)
 
 
 def _refusal(ctx: Context, stream: str) -> JournalBusyError:
-    reason = f"stream {stream!r} is held after a restore, and accepts only the requests that it has lost"
-    advice = "retry once an operator has released it; `journal status` shows what it lacks"
+    reason = f"stream {stream!r} is held after a restore, and accepts only its lost requests, in their original order"
+    advice = "run `journal status` to see what it lacks, and retry once that is back or the stream has been released"
     return add_mark(JournalBusyError(ctx.store.location, None, reason, advice, stream), HELD_BY_RESTORE)

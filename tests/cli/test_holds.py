@@ -106,9 +106,9 @@ def test_status_advises_only_on_the_kinds_that_are_lost(live: Journal) -> None:
     live.append("reordered", 1, op_id="1")
     with journal.open("copy") as j:
         j.append("reordered", 1, op_id="new-id")
+        j.append_all("swapped", [("2", 2), ("1", 1)])
     with confirmed() as j:
         j.append("changed", 2, op_id="1")
-        j.append_all("swapped", [("2", 2), ("1", 1)])
 
     status = run("status", "copy").stdout
 

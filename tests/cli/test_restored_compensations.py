@@ -9,6 +9,7 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal
+from journal.errors import JournalBusyError
 from tests.support.cli import json_logger, run, run_json
 
 pytestmark = pytest.mark.slow
@@ -39,7 +40,7 @@ class Shop:
         self.open = partial(journal.open, location, state=SEATS, logger=json_logger(log))
 
     def take_orders(self) -> None:
-        with self.open() as j, contextlib.suppress(journal.Refused):
+        with self.open() as j, contextlib.suppress(journal.Refused, JournalBusyError):
             for customer in CUSTOMERS:
                 j.execute(buy, customer, key=customer, actor=customer)
 

@@ -30,8 +30,8 @@ _PARK_ADVICE: Final = (
 )
 _ADVICE: Final = {
     lost_work.EVENT: "Resubmit each missing event's request through your service, oldest first, with its original ID "
-    "and content. If a consumer wrote the event, it will write it again by itself. Wait for that before you resubmit "
-    "the stream's later requests.",
+    "and content. If a consumer wrote the event, it will write it again by itself. The stream won't accept its later "
+    "requests until it has. If you have enqueued one of those too early, `journal store release` retries it.",
     lost_work.TIMER_EVENT: "To repeat a timer event, call j.admin.fire_timer(stream, op_id, actor=..., reason=...) "
     "in your service's code.",
     lost_work.TIMER_COMMAND: "A timer command changed the stream's timers without appending to it. Repeat that call of "

@@ -527,6 +527,8 @@ def test_lost_success_that_is_refused_now_stops_instead_of_refunding(restored: R
     restored.restore()
     restored.confirm()
 
+    assert "stream 'stock' is held after a restore" in str(error_of(restored.recover()))
+    restored.j.admin.release(give_up=True, actor="ann", reason="no copy")
     assert "succeeded before the restore" in str(error_of(restored.recover()))
 
     restored.set_stock("restocked")

@@ -47,6 +47,11 @@ def cancel_booking(tx: Transaction, seat: str) -> None:
     tx.append(seat, "cancelled")
 
 
+def cancel_renewal(tx: Transaction, customer: str) -> None:
+    tx.append(customer, "cancelled")
+    tx.cancel_timers(customer, "renewal")
+
+
 class Service:
     """Pays each stream that is "owed". It starts on LMDB, and is restored to the store under test.
 
@@ -220,17 +225,18 @@ def test_lost_command_can_read_a_held_stream(service: Service) -> None:
     assert (service.release(), service.held) == (2, 0)
 
 
-def test_only_a_lost_command_is_refused_on_the_state_of_a_held_stream(service: Service) -> None:
+def test_only_the_next_lost_command_is_refused_on_the_state_of_a_held_stream(service: Service) -> None:
     def work() -> None:
         service.j.execute(take, "seat-1", "ann", key="ann")
-        service.j.execute(cancel_booking, "seat-1", key="lost")
+        service.j.execute(cancel_booking, "seat-1", key="later")
 
     service.lose(work)
 
-    with refused_by_hold("seat-1"):
-        service.j.execute(cancel_booking, "seat-1", key="new")
+    for key in ("new", "later"):
+        with refused_by_hold("seat-1"):
+            service.j.execute(cancel_booking, "seat-1", key=key)
     with pytest.raises(Refused):
-        service.j.execute(cancel_booking, "seat-1", key="lost")
+        service.j.execute(cancel_booking, "seat-1", key="ann")
 
 
 @pytest.mark.parametrize(
@@ -239,9 +245,12 @@ def test_only_a_lost_command_is_refused_on_the_state_of_a_held_stream(service: S
     ids=["other content", "other order"],
 )
 def test_event_is_back_only_as_it_was(service: Service, resubmitted: list[tuple[str, str]]) -> None:
-    service.lose(lambda: service.j.append_all("ann", [("1", "renewed"), ("2", "cancelled")]))
-
+    service.back_up()
+    service.j.append_all("ann", [("1", "renewed"), ("2", "cancelled")])
+    service.restore()
     service.j.append_all("ann", resubmitted)
+
+    service.confirm()
 
     assert (service.release(), service.release(give_up=True)) == (0, 1)
 
@@ -268,6 +277,112 @@ def test_order_that_was_placed_again_under_a_new_id_needs_a_decision(service: Se
 
     service.admin.park_event("payouts", position, force=True, **BY)
     assert (service.release("ann"), service.recover(), service.paid) == (1, None, ["ann"])
+
+
+# The order of lost requests
+
+
+def test_cancellation_cannot_overtake_the_payment_that_a_consumer_writes_again(service: Service) -> None:
+    def intents(event: Committed) -> Iterator[Intent | Execute]:
+        if event.data == "owed":
+            yield service.payout(event)
+            yield Execute(note, event.stream, "paid", name="note")
+
+    def pay_and_cancel() -> None:
+        assert service.recover(intents) is None
+        service.j.execute(cancel_booking, "seat-1", key="cancel")
+
+    service.is_down = False
+    service.owe("seat-1")
+    service.lose(pay_and_cancel)
+
+    with refused_by_hold("seat-1"):
+        service.j.execute(cancel_booking, "seat-1", key="cancel")
+    pay_and_cancel()
+
+    assert (service.release(), service.j.load("seat-1").state) == (1, ["owed", "paid", "cancelled"])
+
+
+def requests_of_each_kind(service: Service) -> list[Callable[[], object]]:
+    """Return requests that append to one stream in every way. They use the service's current journal."""
+    return [
+        lambda: service.j.append("seat-1", "a", op_id="a"),
+        lambda: service.j.append_all("seat-1", [("b", "b"), ("c", "c")]),
+        lambda: service.j.append_across([("seat-2", "d", "d"), ("seat-1", "d", "d")]),
+        lambda: service.admin.fire_timer("seat-1", "e", **BY),
+        lambda: service.j.execute(note, "seat-1", "f", key="f"),
+        lambda: service.j.append("seat-1", "g", op_id="g"),
+    ]
+
+
+@pytest.mark.parametrize("past", ["nothing", "an event", "a reset"])
+def test_lost_requests_are_accepted_only_in_their_order(service: Service, past: str) -> None:
+    if past != "nothing":
+        service.j.append("seat-1", "old", op_id="old")
+    if past == "a reset":
+        service.recover()
+        service.j.store.reset("seat-1")
+    service.j.schedule("seat-1", "e", after=DAY, op_id="e")
+    requests = requests_of_each_kind(service)
+    service.lose(lambda: [send() for send in requests])
+
+    while requests:
+        next_request = requests.pop(0)
+        for later_request in requests:
+            with refused_by_hold("seat-1"):
+                later_request()
+        next_request()
+
+    assert service.j.load("seat-1").state[-7:] == list("abcdefg")
+    assert service.admin.release(**BY) == Released(count=2, still_held=0)
+
+
+@pytest.mark.parametrize("batch", ["21", "13"], ids=["swapped", "incomplete"])
+def test_batch_has_to_keep_the_order_of_its_lost_events(service: Service, batch: str) -> None:
+    service.lose(lambda: [service.owe("ann", op_id) for op_id in "123"])
+
+    with refused_by_hold("ann"):
+        service.j.append_all("ann", [(op_id, "owed") for op_id in batch])
+
+
+@pytest.mark.parametrize("batches", [["a", "b"], ["ab"]])
+def test_gap_in_the_logs_does_not_keep_a_cancellation_out(service: Service, batches: list[str]) -> None:
+    def cancel() -> None:
+        service.j.execute(cancel_renewal, "ann", key="cancel")
+
+    service.j.schedule("ann", "owed", name="renewal", after=DAY, op_id="renew")
+    service.back_up()
+    for op_id in ("unlogged", "a", "b"):
+        service.j.append("ann", "moved house", op_id=op_id)
+    cancel()
+    lines = service.log.read_text().splitlines(keepends=True)
+    service.log.write_text("".join(line for line in lines if "unlogged" not in line))
+    service.restore()
+    service.confirm(max_missing=1)
+
+    for batch in batches:
+        with refused_by_hold("ann"):
+            cancel()
+        service.j.append_all("ann", [(op_id, "moved house") for op_id in batch])
+    cancel()
+
+    service.wait(2 * DAY)
+    assert (service.release("ann"), service.recover(), service.paid) == (1, None, [])
+
+
+@pytest.mark.parametrize("batches", [["1", "3"], ["13"]])
+def test_event_that_came_early_before_the_confirmation_is_not_waited_for(service: Service, batches: list[str]) -> None:
+    service.back_up()
+    for op_id in "123":
+        service.owe("ann", op_id)
+    service.restore()
+    service.owe("ann", "2")
+    service.confirm()
+
+    for batch in batches:
+        service.j.append_all("ann", [(op_id, "owed") for op_id in batch])
+
+    assert [event.op_id for event in service.j.read("ann")] == ["2", "1", "3"]
 
 
 # Timers
@@ -412,6 +527,30 @@ def test_event_behind_a_held_one_can_be_parked_again(service: Service) -> None:
     service.admin.park_event("payouts", bob, force=True, **BY)
 
     assert (service.release("ann"), service.recover(), service.paid) == (1, None, ["ann"])
+
+
+@pytest.mark.parametrize("is_repeated", [False, True])
+def test_lost_correction_of_a_result_holds_nothing_and_can_be_repeated_before_the_confirmation(
+    service: Service, is_repeated: bool
+) -> None:
+    def resolve(result: str) -> None:
+        record = service.j.get_effect("booking")
+        assert record is not None
+        service.admin.resolve("booking", journal.Accepted(result), expected_position=record.position, **BY)
+
+    service.owe("ann")
+    service.recover(lambda _: [Intent("booking", Stub(TimeoutError()), idempotent=False)])
+    resolve("wrong")
+    service.back_up()
+    resolve("right")
+    service.restore()
+
+    if is_repeated:
+        resolve("right")
+    service.confirm()
+
+    result_and_missing = (service.j.result("booking"), service.admin.status().missing_effects)
+    assert (service.held, result_and_missing) == (0, ("right", 0) if is_repeated else ("wrong", 1))
 
 
 @pytest.mark.parametrize("decision", ["resend", "timer cancellation", "erasure", "reset"])
@@ -778,6 +917,32 @@ def test_enqueued_event_of_a_held_stream_waits_alone(postgres_url: str, tmp_path
         j.drain()
 
         assert ([event.data for event in j.read("ann")], j.admin.outbox()) == (["lost", "new"], [])
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("small_pages")
+@pytest.mark.parametrize("is_early", [False, True])
+def test_enqueued_lost_events_do_not_wait_for_a_release_that_waits_for_them(
+    postgres_url: str, tmp_path: Path, is_early: bool
+) -> None:
+    service = OutboxService(postgres_url, tmp_path)
+    lost = [f"lost {number}" for number in range(8)]
+    with service.open(postgres_url) as j:
+        j.store.backup(service.backup)
+        j.append_all("ann", [(text, text) for text in lost])
+    journal.restore(service.backup, f"{postgres_url}_restored")
+
+    with service.open(f"{postgres_url}_restored") as j:
+        j.admin.confirm_restored(logs=[service.log], actor="ann", reason="restored")
+        for text in ["new", *lost[1:], lost[0]] if is_early else ["new", *lost]:
+            service.enqueue(j, "ann", text)
+        if is_early:
+            assert (j.drain(), j.admin.release(**BY).count) == (1, 0)
+            assert [entry.op_id for entry in j.admin.outbox() if entry.reason] == ["new"]
+        j.drain()
+
+        assert (j.admin.release(**BY).count, j.drain()) == (1, 1)
+        assert [event.data for event in j.read("ann")] == [*lost, "new"]
 
 
 @pytest.mark.slow

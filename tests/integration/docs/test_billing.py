@@ -342,10 +342,7 @@ def test_audit_ignores_a_charge_that_waits_for_its_lookup(billing: Billing) -> N
     assert audit.find_differences(billing.journal) == []
 
 
-@pytest.mark.parametrize("is_set_aside", [True, False])
-def test_restore_never_refunds_a_payment_that_preceded_a_cancellation(
-    billing: Billing, tmp_path: Path, is_set_aside: bool
-) -> None:
+def test_restore_never_refunds_a_payment_that_preceded_a_cancellation(billing: Billing, tmp_path: Path) -> None:
     with contextlib.ExitStack() as stack:
         shop = Shop(tmp_path, stack, [tmp_path / "restored"], state=domain.subscriptions, events=domain.Event)
         billing.clock = shop.clock
@@ -361,11 +358,13 @@ def test_restore_never_refunds_a_payment_that_preceded_a_cancellation(
 
         shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
         shop.j.admin.fire_timer(due.stream, due.op_id, actor="operator", reason="restore")
-        if not is_set_aside:
-            cancel().raise_for_status()
-        settled = shop.j.recover("charges", intents=partial(charges.intents, shop.j), start="beginning")
+        recover = partial(shop.j.recover, "charges", intents=partial(charges.intents, shop.j), start="beginning")
+        with pytest.raises(journal.errors.JournalBusyError, match="in their original order"):
+            cancel()
+        assert recover().stopped is None
+        cancel().raise_for_status()
 
-        assert (settled.stopped is None) == is_set_aside
+        assert (recover().stopped, shop.j.admin.release(actor="ann", reason="resubmitted").still_held) == (None, 0)
         assert billing.providers.charges() == ["cus_ann/1"]
         assert billing.providers.records("refund") == []
 

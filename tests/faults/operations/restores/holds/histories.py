@@ -112,14 +112,11 @@ def _resubmit(service: Service) -> str:
     losses = checklist.read_losses(service.location)
     requests = [loss for loss in losses if loss["state"] != "to decide"]
     decisions = [loss for loss in losses if loss["state"] == "to decide"]
-    for loss in requests:
+    for index, loss in enumerate(requests):
         service.admin.release(**OPERATOR)
         _check_held(service)
-        if loss["kind"] == "timer event":
-            service.admin.fire_timer(CUSTOMER, loss["op_id"], **OPERATOR)
-        else:
-            [repeat] = [request for key, request in service.requests.items() if key in loss["op_id"]]
-            repeat()
+        _check_order(service, requests[index:])
+        _repeat(service, loss)
     _check_held(service)
     if not decisions:
         _require(service.admin.release(**OPERATOR).count == 1, "still held although all its requests are back")
@@ -132,6 +129,24 @@ def _resubmit(service: Service) -> str:
             service.admin.cancel_timer(CUSTOMER, loss["op_id"], **OPERATOR)
     service.admin.release([CUSTOMER], **OPERATOR)
     return "decided"
+
+
+def _repeat(service: Service, loss: dict[str, Any]) -> None:
+    if loss["kind"] == "timer event":
+        service.admin.fire_timer(CUSTOMER, loss["op_id"], **OPERATOR)
+    else:
+        [repeat] = [request for key, request in service.requests.items() if key in loss["op_id"]]
+        repeat()
+
+
+def _check_order(service: Service, missing: list[dict[str, Any]]) -> None:
+    """Try to resubmit each missing event but the first. The customer's stream must not accept any of them."""
+    contents = _contents(service)
+    events = [loss for loss in missing if loss["kind"] != "timer command"]
+    for loss in events[1:]:
+        with contextlib.suppress(JournalBusyError, LookupError):  # A missing request may have set the timer.
+            _repeat(service, loss)
+        _require(_contents(service) == contents, "accepted a lost event too early")
 
 
 def _keep_new_order(service: Service) -> str:

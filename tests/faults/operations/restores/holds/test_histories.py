@@ -44,6 +44,7 @@ def test_every_kind_of_loss_is_held_on_postgres(tmp_path: Path, new_postgres_url
     [
         pytest.param(holds, "is_held", lambda *_: False, "sent a charge", id="effects-ignore-holds"),
         pytest.param(holds, "check_request", lambda *_: None, "accepted a new request", id="writes-ignore-holds"),
+        pytest.param(holds, "_check_order", lambda *_: None, "accepted a lost event", id="lost-events-overtake"),
         pytest.param(holds, "with_waiting_timers", lambda *_: set(), "accepted a new|fired", id="timers-ignore-holds"),
         pytest.param(LossFinder, "_lost_decision", lambda *_: None, "not held|charged", id="decisions-hold-nothing"),
         pytest.param(lost_work, "_find_other_events", lambda *_: [], "not held", id="other-events-are-overlooked"),
