@@ -1,7 +1,8 @@
 """Commands: functions that load states and append events, in one commit and once for each key.
 
-    execution  runs a command with its `Transaction`, and runs it again after a conflict
-    timers     `Journal.schedule` and `Journal.cancel_timers`, the two commands that the library itself defines
+    execution      runs a command with its `Transaction`, and runs it again after a conflict
+    lost_commands  refuses another command under the key of one that a restore has lost
+    timers         `Journal.schedule` and `Journal.cancel_timers`, the two commands that the library itself defines
 
 This package does no I/O.
 """

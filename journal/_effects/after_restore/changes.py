@@ -109,7 +109,7 @@ def find(reader: _storage.Reader, secret: bytes, restore: RestoredRow, call: Eff
     request_match = None
     was_attempted = call.logged is not None and (call.logged.may_have_happened or bool(call.logged.failure))
     if was_attempted and call.request:
-        request_match = _compare(reader, _request_digest(secret, call.encoded_key, call.request))
+        request_match = compare(reader, _request_digest(secret, call.encoded_key, call.request))
     origin = _read_origin(reader, call.event)
     return _not_allowed(restore, call.event_position, _differences(reader, secret, restore, origin, request_match))
 
@@ -133,8 +133,8 @@ def _differences(
 ) -> list[Change]:
     """Return what differs from the old logs. `origin` is the result of `_read_origin`."""
     event, command = origin
-    event_match = _compare(reader, digest_of(secret, event))
-    command_match = _compare(reader, digest_of(secret, command))
+    event_match = compare(reader, digest_of(secret, event))
+    command_match = compare(reader, digest_of(secret, command))
 
     # A command may put the time in its events. The effect's `request` then shows that the difference does not matter.
     is_explained = command_match == "same" and request_match == "same"
@@ -156,7 +156,7 @@ def _not_allowed(restore: RestoredRow, event_position: int, found: list[Change])
     return [kind for kind in found if kind not in allowed]
 
 
-def _compare(reader: _storage.Reader, digest: str | None) -> _Match:
+def compare(reader: _storage.Reader, digest: str | None) -> _Match:
     """Compare a digest with the logged one for its ID. Return `None` if the logs lack that ID."""
     logged = None if digest is None else _storage.read_value(reader, _row_key(digest), str)
     if logged is None:

@@ -7,6 +7,7 @@ import re
 import time
 import uuid
 from collections.abc import Callable
+from datetime import timedelta
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -15,9 +16,9 @@ import pytest
 from msgspec.structs import replace
 
 import journal
-from journal import Committed, Intent, Journal, NotPerformed, Retry, Transaction, _storage
+from journal import Committed, Execute, Intent, Journal, NotPerformed, Retry, Transaction, _storage
 from journal.admin import Admin
-from journal.errors import EffectConflictError
+from journal.errors import EffectConflictError, JournalBusyError
 from recovery import Stop
 from tests.support.async_adapter import blocking
 from tests.support.cli import json_logger
@@ -47,6 +48,10 @@ def pay_in_new_stream(tx: Transaction, name: str) -> None:
 
 def pay_staff(tx: Transaction) -> None:
     pay(tx, os.environ["STAFF"].split())
+
+
+def file_receipt(tx: Transaction, receipt: str) -> None:
+    tx.append("receipts", {"receipt": receipt})
 
 
 class Payroll:
@@ -88,6 +93,10 @@ class Payroll:
             raise NotPerformed("no such transfer")
         return self._transfers[key]
 
+    def back_up_again(self) -> None:
+        self._backup = self._backup.with_name("newer backup")
+        self.j.store.backup(self._backup)
+
     def lose_disk(self) -> None:
         """Pay the stored wages, and then continue with the backup."""
         self.recover()
@@ -119,6 +128,85 @@ def payroll(open_journal: Callable[..., Journal], tmp_path: Path, path: Any) -> 
     return Payroll(open_journal, tmp_path, path)
 
 
+@pytest.mark.parametrize(
+    "command, names",
+    [(pay, ["bob", "cyy"]), (pay, ["bob"]), (pay, ["bob", "cy", "dan"]), (pay, []), (pay_separately, ["bob", "cy"])],
+    ids=["typo", "shorter", "longer", "empty", "other streams"],
+)
+def test_mistake_in_a_resubmission_does_not_use_up_its_key(payroll: Payroll, command: Any, names: list[str]) -> None:
+    payroll.j.execute(pay, ["bob", "cy"], key="may")
+    payroll.lose_disk()
+    payroll.confirm()
+
+    with pytest.raises(JournalBusyError, match="the restore has lost the command with key 'may'"):
+        payroll.j.execute(command, names, key="may")
+    payroll.j.execute(pay, ["bob", "cy"], key="may")
+
+    assert (payroll.admin.release(**BY).still_held, payroll.recover(), payroll.paid) == (0, None, ["bob", "cy"])
+
+
+def test_mistake_in_a_resubmitted_timer_does_not_use_up_its_id(payroll: Payroll) -> None:
+    def schedule(days: int) -> list[Intent]:
+        payroll.j.schedule("wages", {"to": "cy"}, after=timedelta(days), op_id="bonus")
+        return []
+
+    schedule(30)
+    payroll.j.append("bob", {"to": "bob"}, op_id="1")
+    payroll.lose_disk()
+    payroll.confirm()
+
+    with pytest.raises(JournalBusyError, match="the restore has lost the command"):
+        schedule(3)
+    assert payroll.j.recover(0, intents=lambda _: schedule(3)).stopped
+    schedule(30)
+
+    assert payroll.admin.release(**BY).count == 1
+
+
+@pytest.mark.parametrize("was_reset", [False, True])
+def test_other_command_that_stores_exactly_the_logged_events_is_accepted(
+    payroll: Payroll, monkeypatch: pytest.MonkeyPatch, was_reset: bool
+) -> None:
+    if was_reset:
+        payroll.j.append("wages", {}, op_id="old")
+        payroll.recover()
+        payroll.j.store.reset("wages")
+        payroll.back_up_again()
+    payroll.j.execute(pay, ["bob", "cy"], key="may", actor="client")
+    payroll.lose_disk()
+    payroll.confirm()
+    monkeypatch.setenv("STAFF", "bob cy")
+
+    payroll.j.execute(pay_staff, key="may", actor="operator")
+
+    assert (payroll.admin.release(**BY).still_held, payroll.recover(), payroll.paid) == (0, None, ["bob", "cy"])
+
+
+def test_new_command_runs_while_the_restore_holds_another_stream(payroll: Payroll) -> None:
+    payroll.j.execute(pay_separately, ["bob"], key="may")
+    payroll.lose_disk()
+    payroll.confirm()
+
+    payroll.j.execute(pay_separately, ["cy"], key="june")
+
+    assert (payroll.recover(), payroll.paid) == (None, ["bob", "cy"])
+
+
+def test_execute_is_repeated_although_its_arguments_have_changed(payroll: Payroll) -> None:
+    receipts = iter(["first", "second"])
+
+    def intents(event: Committed) -> list[Execute]:
+        return [Execute(file_receipt, next(receipts), name="file")] if event.stream == "opened" else []
+
+    payroll.j.recover("receipts", intents=intents, start="beginning")
+    payroll.j.append("wages", {"to": "bob"}, op_id="1")
+    payroll.lose_disk()
+    payroll.confirm()
+
+    assert payroll.j.recover("receipts", intents=intents, start="beginning").stopped is None
+    assert [event.data for event in payroll.j.read("receipts")] == [{"receipt": "second"}]
+
+
 @pytest.mark.parametrize("names", [["ann", "bob", "cy"], ["cy"], ["cy", "bob"]], ids=["longer", "shorter", "reordered"])
 def test_changed_batch_stops_and_the_advice_pays_everyone_once(payroll: Payroll, names: list[str]) -> None:
     payroll.j.execute(pay, ["bob", "cy"], key="may")
@@ -145,6 +233,7 @@ def test_longer_batch_stops_in_each_stream_that_the_logs_lack(payroll: Payroll) 
     payroll.j.execute(pay_separately, ["bob"], key="may#1")
     payroll.lose_disk()
     payroll.confirm(look_up_for=0)
+    payroll.admin.release(give_up=True, **BY)
     payroll.j.execute(pay_separately, ["ann", "bob"], key="may#1")
 
     options: dict[str, Any] = {"intents": payroll.intents, "concurrency": 4, "retry": Retry(initial=3600)}
