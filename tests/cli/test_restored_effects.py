@@ -84,6 +84,7 @@ def test_twelve_payouts_are_settled_with_two_printed_commands(copy: str, tmp_pat
     with journal.open(copy) as j:
         assert payouts.recover(j).stopped
 
+    assert "doesn't work if intents is a generator" in " ".join(run("status", copy).stdout.split())
     run_printed(copy, "--pass-logged")
     assert "--pass-logged" not in run("status", copy).stdout
     with journal.open(copy) as j:

@@ -32,7 +32,7 @@ def status_on_a_terminal(j: journal.Journal) -> str:
 
 def run_each_command(output: str, folder: Path) -> list[str]:
     """Run the printed commands, and return their names. They are alternatives, so each gets the journal as it was."""
-    output = output.replace("--logs FILE...", "--without-logs")  # Only the operator knows where the logs are.
+    output = output.replace("--logs old/*", "--without-logs")  # Only the operator knows where the logs are.
     commands = [shlex.split(line)[1:] for line in output.splitlines() if line.startswith(COMMAND_START)]
     for number, arguments in enumerate(commands):
         copy = shutil.copytree(folder / JOURNAL, folder / str(number) / JOURNAL)

@@ -1,8 +1,10 @@
 """The customers of the tickets example, and an operator who restores their bookings with the guide's checklist."""
 
+import gzip
 import shlex
 import subprocess
 import sys
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -126,9 +128,8 @@ class Operator:
         self._requests = requests
         self._stripe = stripe
         self._acknowledged: set[str] = set()
-        kept_log = old_log.rename("old.log")
-        values = {"BACKUP": "backup", "PATH": location, "old/*.log": str(kept_log)}
-        commands = [[values.get(word, word) for word in command] for command in read_checklist_commands()]
+        collect_rotated(old_log, Path("old"))
+        commands = [list(fill_in(command, location)) for command in read_checklist_commands()]
         self._restore, self._confirm, self._full_status, self._release, self._status, self._acknowledge = commands
 
     def restore(self) -> None:
@@ -197,6 +198,26 @@ class Operator:
         assert not self.is_all_clear(), "status exits with 0 before the end of the checklist"
         result = cli.run(*command)
         assert result.exit_code == 0, result.output
+
+
+def collect_rotated(log: Path, directory: Path) -> None:
+    """Move a log's lines to a directory, in the three files that logrotate would have left after two days."""
+    lines = log.read_bytes().splitlines(keepends=True)
+    third = len(lines) // 3
+    directory.mkdir()
+    (directory / "service.log.2.gz").write_bytes(gzip.compress(b"".join(lines[:third])))
+    (directory / "service.log.1").write_bytes(b"".join(lines[third : 2 * third]))
+    (directory / "service.log").write_bytes(b"".join(lines[2 * third :]))
+    log.unlink()
+
+
+def fill_in(command: list[str], location: str) -> Iterator[str]:
+    """Replace a command's placeholders, and expand its patterns as a shell would."""
+    for word in command:
+        if "*" in word:
+            yield from map(str, sorted(Path().glob(word)))
+        else:
+            yield {"BACKUP": "backup", "PATH": location}.get(word, word)
 
 
 def has_event(j: journal.Journal, stream: str, op_id: str) -> bool:
