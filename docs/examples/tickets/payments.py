@@ -25,7 +25,10 @@ def configure() -> None:
     stripe.api_base = os.environ.get("STRIPE_URL", "http://localhost:8420")
     stripe.api_key = os.environ.get("STRIPE_KEY", "sk_test_tickets")
     stripe.max_network_retries = 0  # The journal decides when a retry is safe.
-    stripe.default_http_client = stripe.HTTPXClient(timeout=TIMEOUTS)
+    stripe.default_http_client = stripe.HTTPXClient(
+        timeout=TIMEOUTS,
+        allow_sync_methods=True,  # for add_customer.py
+    )
 
 
 async def create_charge(customer: str, cents: int) -> str:
