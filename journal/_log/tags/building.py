@@ -32,48 +32,32 @@ def build(ctx: Context, hooks: Hooks, declared: DeclaredTag) -> Steps[None]:
         InvalidOperationError: An event cannot be read or tagged. The rows of earlier pages stay.
         CompactedCursorError: An event was compacted, and the tag's `past_compacted` does not cover its stream.
     """
-    task = Build(ctx, hooks, declared)
-    while (yield from task.advance()):
-        pass
-
-
-class Build:
-    """The work of `build`, for a caller that does other work between the pages."""
-
-    def __init__(self, ctx: Context, hooks: Hooks, declared: DeclaredTag) -> None:
-        self._ctx = ctx
-        self._hooks = hooks
-        self._declared = declared
-        self._restored_at = ctx.store.restored_at
-        self._end: int | None = None  # It is fixed, so that busy writers cannot keep the build running.
-
-    def advance(self) -> Steps[bool]:
-        """Add the rows for the next page of events. Return false if there was nothing left to do."""
-        ctx, declared = self._ctx, self._declared
-        read_mark = Read(partial(marks.read_mark, declared=declared))
+    read_mark = Read(partial(marks.read_mark, declared=declared))
+    restored_at = ctx.store.restored_at
+    end: int | None = None  # It is fixed, so that busy writers cannot keep the build running.
+    while True:
         mark = yield from read_mark
         if mark.is_complete:
-            return False
+            return
         # A failover since the last page may have lost the end of the log. Choose the end of the build again, or
         # we would keep working toward a position from the lost history, with writes that the store rejects.
-        if ctx.store.restored_at != self._restored_at:
-            self._restored_at = ctx.store.restored_at
-            self._end = None
-            return True
-        if self._end is None:
+        if ctx.store.restored_at != restored_at:
+            restored_at = ctx.store.restored_at
+            end = None
+            continue
+        if end is None:
             if mark.since is None:
                 yield Decision(partial(marks.require, declared, ctx.now()))
                 mark = yield from read_mark
             # A writer that lacks the tag may have marked it as behind between our write and the read above, which
             # clears `since`. Build up to the head then, because competing with that writer might never end.
-            self._end = mark.since or int((yield from Read(head)))
-        if mark.through >= self._end:
-            return False
-        read_backfill = partial(_next_backfill, self._hooks, declared, mark.through, self._end, self._restored_at)
+            end = mark.since or int((yield from Read(head)))
+        if mark.through >= end:
+            return
+        read_backfill = partial(_next_backfill, hooks, declared, mark.through, end, restored_at)
         backfill = yield from Read(read_backfill, is_long=True)
         for part in backfill.split(_BUILD_ROWS):
             yield Decision(partial(marks.add_rows, declared, part, ctx.now()))
-        return True
 
 
 def _next_backfill(
@@ -130,8 +114,7 @@ class TagScan:
         `build`.
         """
         events = self._unread or self._with_values(self._scan.next_envelopes())
-        page: list[tuple[Committed, list[str]]] = as_hook(self._take_page, events)
-        return page
+        return as_hook(self._take_page, events)
 
     def _take_page(self, events: Iterator[tuple[Committed, list[str]]]) -> list[tuple[Committed, list[str]]]:
         page: list[tuple[Committed, list[str]]] = []
