@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from journal._codec.payloads import DIGEST_BYTES, TypeMismatchError, decode_json
 from journal._core.requests import Callback, Read, Steps
+from journal._core.rows import pages
 from journal._core.validation import check_stream
 from journal._format.records import OperationRecord, SnapshotRow
 from journal._log.folding import Folder, StateReplay
@@ -66,11 +67,10 @@ def catch_up_all(hooks: Hooks, loaders: dict[str, StateLoader]) -> Steps[dict[st
             reader = reader.prefetch(reads)
         return {stream: loaders[stream].read_first(cached[stream], reader) for stream in cached}
 
-    streams = list(loaders)
     states = {}
-    for start in range(0, len(streams), _STREAMS_PER_READ):
+    for streams in pages(loaders, _STREAMS_PER_READ):
         generation = hooks.states.generation
-        cached = {stream: hooks.states.get(stream) for stream in streams[start : start + _STREAMS_PER_READ]}
+        cached = {stream: hooks.states.get(stream) for stream in streams}
         first_reads = yield from Read(partial(read_group, cached))
         for stream, first_read in first_reads.items():
             state = yield from loaders[stream].catch_up_from(first_read, cached[stream], generation)
@@ -298,8 +298,8 @@ class StateLoader:
         replay = StateReplay(self._folder, state, sequence, checks_each=self._checks_each)
         after, is_last = state.position, False
         if events and _follows(decode_envelope(events[0]), state):
-            for start in range(0, len(events), PAGE_RECORDS):
-                after = yield from _run_hooks(replay.add, events[start : start + PAGE_RECORDS])
+            for operations in pages(events, PAGE_RECORDS):
+                after = yield from _run_hooks(replay.add, operations)
         while replay.sequence < sequence and not is_last:
             limit = min(sequence - replay.sequence, PAGE_RECORDS)
             page = yield from Read(partial(self._read_page, after, limit))

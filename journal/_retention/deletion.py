@@ -19,6 +19,7 @@ from journal._codec.payloads import decode_json
 from journal._core.requests import Context
 from journal._format import records
 from journal._format.records import CONTENT_FIELDS, ERASED_PREFIX, LogRecord, OperationRecord, PrunedRecord
+from journal._log.reading import records_at
 from journal._storage import Decision, KeyRange, Reader, Row, SpaceClass, Write, index_keys, pack_u64
 
 ROWS_PER_PREFIX_MAX: Final = 512
@@ -83,14 +84,11 @@ class Deletion:
     def read_log(self, positions: Iterable[int]) -> dict[int, Any]:
         """Read records by position."""
         found: dict[int, Any] = {}
-        remaining = sorted(positions)
-        while remaining:
-            rows = list(store.checked(self.reader.read_records(remaining)))
-            self._weight += sum(_weight_of(row.record) for row in rows)
+        for position, row in records_at(self.reader, positions):
+            self._weight += _weight_of(row.record)
             if self._weight > WEIGHT_MAX and not self._is_smallest:
                 raise SplitError
-            found.update(zip(remaining, (row.record for row in rows), strict=False))
-            remaining = remaining[len(rows) :]
+            found[position] = row.record
         return found
 
     # Conditions

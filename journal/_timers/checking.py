@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import islice
 
 from journal import _storage
+from journal._core.rows import pages
 from journal._format.records import TimerRow
 from journal._format.tables import TIMER_LISTS
 from journal._storage import Reader
@@ -32,8 +32,7 @@ def find_unqueued(reader: Reader) -> list[str]:
 
 def _pages_of_first_timers(reader: Reader) -> Iterator[list[TimerRow]]:
     first_timers = (timer for row in _storage.scan_all(reader, TIMER_LISTS) for timer in rows.decode(row)[:1])
-    while page := list(islice(first_timers, _storage.PAGE_RECORDS)):
-        yield page
+    return pages(first_timers, _storage.PAGE_RECORDS)
 
 
 def _unqueued(reader: Reader, first_timers: list[TimerRow]) -> Iterator[str]:

@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
-from itertools import islice
 
 from msgspec.structs import replace
 
@@ -199,8 +198,7 @@ def readable_events(
     reader: _storage.Reader, stream: str | None, positions: Iterable[int]
 ) -> Iterator[tuple[int, OperationRecord]]:
     """Yield each position that has a `readable_event`, with that event. A page of them shares its reads."""
-    unread = iter(positions)
-    while page := list(islice(unread, _storage.PAGE_RECORDS)):
+    for page in pages(positions, _storage.PAGE_RECORDS):
         events = {position: found.record for position, found in records_at(reader, page) if _has_data(found.record)}
         epochs = read_epochs(reader, {event.stream for event in events.values()}) if events else {}
         for position, event in events.items():
