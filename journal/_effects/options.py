@@ -58,8 +58,8 @@ def check_options(
     on_uncertain: Any,
     grace: Any,
     run_timeout: Any,
-    reconcile_timeout: Any = RECONCILE_TIMEOUT_SECONDS,
-    give_up_after: Any = None,
+    reconcile_timeout: Any,
+    give_up_after: Any,
 ) -> EffectOptions:
     """Return an effect's options, or raise `TypeError` or `ValueError`."""
     check_choice(on_uncertain, "on_uncertain", "stop", "continue")

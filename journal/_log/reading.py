@@ -229,15 +229,14 @@ class Scan:
             read_epoch = partial(log_streams.read_epoch, stream=self._stream)
             self._reader = _storage.read_ahead(self._reader, self.next_read(wanted), read_epoch)
 
-    def _skip_earlier_epochs(self, wanted: int) -> log_streams.Epoch:
-        """Move to the current epoch of the named stream, and return it. A scan of all streams gets `FIRST_EPOCH`."""
+    def _skip_earlier_epochs(self, wanted: int) -> None:
+        """Move to the current epoch of the named stream, if there is one."""
         if self._stream is None:
-            return log_streams.FIRST_EPOCH
+            return
         if self._first_epoch is None:
             self._read_ahead(wanted)
             self._first_epoch = log_streams.read_epoch(self._reader, self._stream)
         self._after = max(self._after, self._first_epoch.start)
-        return self._first_epoch
 
     def _read_complete_page(self, wanted: int) -> list[bytes]:
         """Act like `_read_page`, but raise if the page may lack a forgotten event that the reader needs."""

@@ -68,10 +68,10 @@ def read_versions(reader: Reader, row: Row) -> list[Row]:
 
 
 def read_outcomes(reader: Reader, kind: str, encoded_key: bytes) -> list[Row]:
-    """Read a step's result or an effect's records, current state first. Return `[]` for any other `kind`."""
+    """Read a step's result or an effect's records, current state first. `kind` is "step" or "effect"."""
     if kind == "step":
         return list(filter(None, reader.get([STEPS + shorten(encoded_key)])))
-    rows: list[Row] = effect_reading.read_current_events(reader, encoded_key, read_effect) if kind == "effect" else []
+    rows: list[Row] = effect_reading.read_current_events(reader, encoded_key, read_effect)
     if not rows:
         return []
     for late in effect_reading.read_late_events(reader, encoded_key):
