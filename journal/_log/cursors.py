@@ -30,11 +30,12 @@ READ_MODEL_KINDS: Final = ("project", READ_MODEL_KIND)
 
 
 class SavedCursor(msgspec.Struct, frozen=True):
-    """A named cursor. `stream` is `None` if it reads all streams."""
+    """A named cursor. `stream` is `None` if it reads all streams, and `kind` is that of its `CursorRow`."""
 
     name: str
     cursor: Cursor
     stream: str | None
+    kind: str | None
 
 
 def save_cursor(ctx: Context, name: str, cursor: int, stream: str | None) -> Steps[None]:
@@ -156,4 +157,4 @@ def cursor_key(name: str) -> bytes:
 def read_cursors(reader: _storage.Reader) -> list[SavedCursor]:
     """Read all saved cursors, sorted by name."""
     rows = [(row.key[1:], _storage.decode_row(row, CursorRow)) for row in _storage.scan_all(reader, _storage.CURSORS)]
-    return [SavedCursor(name.decode(), Cursor(row.cursor), row.stream) for name, row in rows]
+    return [SavedCursor(name.decode(), Cursor(row.cursor), row.stream, row.kind) for name, row in rows]
