@@ -18,12 +18,13 @@ import msgspec
 from journal._codec.keys import check_name
 from journal._codec.payloads import Codec, TypeCodec
 from journal._codec.types import alternatives
+from journal._core.requests import Callback
 from journal._core.validation import check_bool, check_function, check_int, check_int64
 from journal._log.empty_loads import EmptyLoads
 from journal._log.schemas import Schema
 from journal._log.streams import Epoch
 from journal._log.tag_declarations import DeclaredTag, SeenTags, Tag, declare_tags
-from journal._support.generics import T
+from journal._support.generics import Answered, T
 from journal._support.marks import REFUSED_EVENT
 from journal._support.redaction import error_text
 from journal._support.sizes import STREAM_BYTES_MAX
@@ -342,3 +343,8 @@ def as_hook(function: Callable[..., T], *arguments: object) -> T:
     context = copy_context()
     context.run(is_inside.set, True)
     return context.run(function, *arguments)
+
+
+def run_hooks(function: Callable[..., T], *arguments: object) -> Answered[T]:
+    """Let the driver call a function that uses the application's hooks, inside `as_hook`."""
+    return (yield Callback(as_hook, (function, *arguments)))

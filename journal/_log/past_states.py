@@ -5,10 +5,10 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from journal._core.requests import Callback, Read, Steps
+from journal._core.requests import Read, Steps
 from journal._core.validation import check_int, check_stream
 from journal._format.records import SnapshotRow
-from journal._log.hooks import Hooks, StreamState, as_hook
+from journal._log.hooks import Hooks, StreamState, run_hooks
 from journal._log.reading import envelopes
 from journal._log.restores import surviving_cursor
 from journal._log.snapshots import StateLoader
@@ -65,10 +65,9 @@ def _replay(
     if is_reset or is_compacted:
         if not (yield from Read(partial(_was_empty, stream, before, epoch))):
             raise _events_gone(stream, before, epoch, snapshot)
-        state: StreamState = yield Callback(as_hook, (loader.initial, epoch))
-        return state
+        return (yield from run_hooks(loader.initial, epoch))
 
-    start = yield Callback(as_hook, (loader.choose_start, epoch, None, None if is_snapshot_later else snapshot))
+    start = yield from run_hooks(loader.choose_start, epoch, None, None if is_snapshot_later else snapshot)
     sequence = yield from Read(partial(_last_sequence, stream, before, start))
     return (yield from loader.replay(start, sequence))
 

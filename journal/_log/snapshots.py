@@ -14,12 +14,12 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from journal._codec.payloads import DIGEST_BYTES, TypeMismatchError, decode_json
-from journal._core.requests import Callback, Read, Steps
+from journal._core.requests import Read, Steps
 from journal._core.rows import pages
 from journal._core.validation import check_stream
 from journal._format.records import OperationRecord, SnapshotRow
 from journal._log.folding import Folder, StateReplay
-from journal._log.hooks import Hooks, StreamState, as_hook
+from journal._log.hooks import Hooks, StreamState, run_hooks
 from journal._log.schemas import decode_envelope
 from journal._log.streams import FIRST_EPOCH, Epoch, read_epoch, read_stream
 from journal._storage import (
@@ -32,7 +32,6 @@ from journal._storage import (
     decode_row,
     encode,
 )
-from journal._support.generics import Answered, T
 from journal._support.marks import UNREADABLE_EVENT, has_mark
 from journal.errors import CorruptRecordError, InvalidOperationError, StateErasedError
 from journal.values import Committed, Cursor, Finding, Loaded
@@ -110,11 +109,11 @@ def _check_complete(
     hooks: Hooks, loader: StateLoader, stream: str, epoch: Epoch, sequence: int, snapshot: SnapshotRow | None
 ) -> Steps[Finding | None]:
     """Replay a stream that has all its events."""
-    saved = yield from _run_hooks(loader.restore, snapshot)
+    saved = yield from run_hooks(loader.restore, snapshot)
     if saved is None:
         return (yield from _check_later_events(loader, epoch, None, sequence))
     try:
-        replayed = yield from loader.replay((yield from _run_hooks(loader.initial, epoch)), saved.sequence)
+        replayed = yield from loader.replay((yield from run_hooks(loader.initial, epoch)), saved.sequence)
     except (CorruptRecordError, InvalidOperationError) as error:
         return Finding("snapshots", saved.position, f"cannot replay the events of the snapshot: {error}")
     fingerprints = {hooks.schema.fingerprint(loader.codec.load(state.json)) for state in (saved, replayed)}
@@ -132,7 +131,7 @@ def _check_later_events(
 ) -> Steps[Finding | None]:
     """Replay the events that no snapshot covers. The checks of the store and of the events report unreadable ones."""
     try:
-        yield from loader.replay(start or (yield from _run_hooks(loader.initial, epoch)), sequence)
+        yield from loader.replay(start or (yield from run_hooks(loader.initial, epoch)), sequence)
     except CorruptRecordError:
         return None
     except InvalidOperationError as error:
@@ -146,7 +145,7 @@ def _check_compacted(
 ) -> Steps[Finding | None]:
     """Load a compacted stream as a new process would. This handle's cached state could hide a problem."""
     try:
-        start = yield from _run_hooks(loader.choose_start, epoch, None, snapshot)
+        start = yield from run_hooks(loader.choose_start, epoch, None, snapshot)
         yield from Read(partial(_check_position, stream, epoch, start))
         yield from loader.replay(start, sequence)
     except (CorruptRecordError, InvalidOperationError) as error:
@@ -220,7 +219,7 @@ class StateLoader:
         start = _latest(epoch, cached)
         try:
             if start is None or snapshot is not None:
-                start = yield from _run_hooks(self.choose_start, epoch, start, snapshot)
+                start = yield from run_hooks(self.choose_start, epoch, start, snapshot)
             state = yield from self.replay(start, sequence, events)
         except CorruptRecordError:
             # Another process may have compacted or reset the stream since `read_first`, or the server
@@ -299,11 +298,11 @@ class StateLoader:
         after, is_last = state.position, False
         if events and _follows(decode_envelope(events[0]), state):
             for operations in pages(events, PAGE_RECORDS):
-                after = yield from _run_hooks(replay.add, operations)
+                after = yield from run_hooks(replay.add, operations)
         while replay.sequence < sequence and not is_last:
             limit = min(sequence - replay.sequence, PAGE_RECORDS)
             page = yield from Read(partial(self._read_page, after, limit))
-            yield from _run_hooks(replay.add, page.operations)
+            yield from run_hooks(replay.add, page.operations)
             after, is_last = page.through, page.is_last
         self._check_sequence(replay.sequence, sequence)
         return replay.state
@@ -461,7 +460,3 @@ def _latest(epoch: Epoch, *states: StreamState | None) -> StreamState | None:
 
 def _follows(event: Committed, state: StreamState) -> bool:
     return (event.epoch, event.sequence) == (state.epoch, state.sequence + 1)
-
-
-def _run_hooks(function: Callable[..., T], *arguments: object) -> Answered[T]:
-    return (yield Callback(as_hook, (function, *arguments)))

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Final
 
 from journal import _storage
-from journal._backends.lmdb import format as lmdb_format, locking, paths, ranges, verify
+from journal._backends.lmdb import format as lmdb_format, levels, locking, paths, ranges, verify
 from journal._backends.lmdb.environment import Environment, open_private
 from journal._backends.lmdb.reader import Item, Snapshot
 from journal._format.chain import first_link
@@ -89,7 +89,7 @@ def rebuild_rows(old: Environment, new: Environment) -> None:
                     _storage.pack_u64(head) + _storage.encode(RestoredRow("0" * 32, head, 0)),
                     write=True,
                 )
-    new.run(Snapshot.put, lmdb_format.log_key(0), first_link(new.run(verify.journal_id)), write=True)
+    new.run(Snapshot.put, lmdb_format.log_key(0), first_link(new.run(levels.read_header).journal_id), write=True)
     for page in verify.log_pages(old.run):
         new.run(_replay, page, write=True)
 

@@ -7,6 +7,7 @@ from typing import Any
 
 from journal import _storage
 from journal._backends.lmdb import format as lmdb_format
+from journal._backends.lmdb.levels import read_header
 from journal._backends.lmdb.reader import Item, Snapshot
 from journal._backends.verify import PAGE_ROWS, LogItem, Verifier, row_problem
 from journal._format import records
@@ -30,7 +31,7 @@ def require_valid(read: Read) -> None:
 
 class _LmdbVerifier(Verifier):
     def __init__(self, read: Read) -> None:
-        super().__init__(read(journal_id), log_items(read))
+        super().__init__(read(read_header).journal_id, log_items(read))
         self._read = read
 
     def record_at(self, position: int) -> Any:
@@ -103,11 +104,6 @@ def data_row_problem(key: bytes, value: bytes) -> str | None:
     if key == lmdb_format.HEADER_KEY:  # It has no position, and `decode_header` checks it.
         return None
     return row_problem(_storage.Row(key, lmdb_format.from_bytes(value[:8]), value=value[lmdb_format.CONTENT]))
-
-
-def journal_id(snapshot: Snapshot) -> str:
-    """Return the ID in the header."""
-    return lmdb_format.decode_header("", snapshot.header()).journal_id
 
 
 def log_pages(read: Read) -> Iterator[dict[int, Any]]:

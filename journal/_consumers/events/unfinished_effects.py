@@ -63,10 +63,7 @@ class UnfinishedEffects:
         An event appears under its position, under `(stream, epoch, op_id)`, or under both. Those before position
         `first`, and those outside `stream`, may be left out.
         """
-        keys: dict[object, list[bytes]] = defaultdict(list)
-        for entry in self._possible_orphans(_read_last_records(stream, first, head, reader)):
-            _add_key(keys, entry)
-        return keys
+        return _keys_by_event(self._possible_orphans(_read_last_records(stream, first, head, reader)))
 
     def find_orphan(self, work: ConsumerWork) -> requests.Steps[errors.Key | None]:
         """Return the key of the event's first orphan, or `None`."""
@@ -163,12 +160,12 @@ class RetriedEffects(ConsumerEffects):
         # would lack that orphan, and we could repeat it under a new key.
         has_failed_over = restored_at != self._restored_at
         if self._keys is None or has_failed_over or head > self._expires_at:
-            self._keys = _keys_by_event(ledger.scan_phases(reader, records.INTENT, records.FAILED))
+            self._keys = _keys_by_event(_unfinished(ledger.scan_phases(reader, records.INTENT, records.FAILED)))
             self._restored_at = restored_at
             # Only another scan removes the keys of finished effects. By then, it costs less than reading the log.
             self._expires_at = head + 2 * (len(self._keys) + _storage.PAGE_RECORDS)
         else:
-            for event, keys in _keys_by_event(_records_between(reader, self._read_through, head)).items():
+            for event, keys in _keys_by_event(_unfinished(_records_between(reader, self._read_through, head))).items():
                 self._keys[event] = list({*self._keys.get(event, ()), *keys})
         self._read_through = head
         return self._keys
@@ -179,19 +176,20 @@ def keys_of(event: Committed, keys: dict[object, list[bytes]]) -> list[bytes]:
     return keys.get(event.position, []) + keys.get((event.stream, event.epoch, event.op_id), [])
 
 
-def _keys_by_event(rows: Iterable[_storage.Row]) -> dict[object, list[bytes]]:
-    """Return the keys of unfinished records. One may have finished since, so `find_orphan` reads its state again."""
-    keys: dict[object, list[bytes]] = defaultdict(list)
+def _unfinished(rows: Iterable[_storage.Row]) -> Iterator[records.StoredEffectEvent]:
+    """Yield the unfinished records. An effect may have finished since, so `find_orphan` reads its state again."""
     for row in rows:
         if isinstance(row.record, records.StoredEffectEvent) and row.record.phase in _UNFINISHED:
-            _add_key(keys, row.record)
+            yield row.record
+
+
+def _keys_by_event(entries: Iterable[records.StoredEffectEvent]) -> dict[object, list[bytes]]:
+    keys: dict[object, list[bytes]] = defaultdict(list)
+    for entry in entries:
+        identity = decode_key(entry.key)[:3]
+        keys[entry.event_position].append(entry.key)
+        keys[identity].append(entry.key)
     return keys
-
-
-def _add_key(keys: dict[object, list[bytes]], entry: records.StoredEffectEvent) -> None:
-    identity = decode_key(entry.key)[:3]
-    keys[entry.event_position].append(entry.key)
-    keys[identity].append(entry.key)
 
 
 def _records_between(reader: _storage.Reader, after: int, through: int) -> Iterable[_storage.Row]:
