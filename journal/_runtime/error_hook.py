@@ -5,26 +5,22 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable
 
-import msgspec
-
 from journal._audit.log_writer import EventLog
 from journal._support.redaction import error_text, inherit_secrets
 
 
-class ErrorHook(msgspec.Struct, frozen=True):
-    """The `on_error` option of one handle."""
-
-    function: Callable[[BaseException], object]
-    log: EventLog
-    redact: Callable[[str], str] | None
-
-    def report(self, error: BaseException) -> None:
-        """Call the function, and log any exception that it raises."""
-        try:
-            result = self.function(error)
-            if inspect.iscoroutine(result):
-                result.close()
-                raise TypeError("on_error returned a coroutine, which would never be awaited. Pass a plain function.")
-        except Exception as failure:  # noqa: BLE001 - an error tracker must not change what a consumer does
-            inherit_secrets(failure, error)  # For example, a tracker quotes the report that it has rejected.
-            self.log.emit("error", "error_hook_failed", error=error_text(failure, self.redact))
+def call_on_error(
+    on_error: Callable[[BaseException], object],
+    log: EventLog,
+    redact: Callable[[str], str] | None,
+    error: BaseException,
+) -> None:
+    """Call a handle's `on_error` function, and log any exception that it raises."""
+    try:
+        result = on_error(error)
+        if inspect.iscoroutine(result):
+            result.close()
+            raise TypeError("on_error returned a coroutine, which would never be awaited. Pass a plain function.")
+    except Exception as failure:  # noqa: BLE001 - an error tracker must not change what a consumer does
+        inherit_secrets(failure, error)  # For example, a tracker quotes the report that it has rejected.
+        log.emit("error", "error_hook_failed", error=error_text(failure, redact))
