@@ -188,9 +188,8 @@ def _shared_refusal(dependent: _Dependent) -> StuckError:
     )
 
 
-class _PostgresCatalog:
-    def __init__(self, execute: Execute) -> None:
-        self.execute = execute
+class _PostgresCatalog(msgspec.Struct, frozen=True):
+    execute: Execute
 
     async def find(self, name: str) -> str | None:
         """Return the one qualified spelling of a table's name, or `None` if there is no such table."""
@@ -206,11 +205,10 @@ class _PostgresCatalog:
         await self.execute(f"LOCK TABLE {table} IN EXCLUSIVE MODE")
 
 
-class _SqliteCatalog:
+class _SqliteCatalog(msgspec.Struct, frozen=True):
     """Has the same methods as `_PostgresCatalog`."""
 
-    def __init__(self, execute: Execute) -> None:
-        self.execute = execute
+    execute: Execute
 
     async def find(self, name: str) -> str | None:
         *qualifier, table = split(name)
