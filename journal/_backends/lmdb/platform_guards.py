@@ -12,6 +12,7 @@ import os
 import struct
 import threading
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -37,7 +38,7 @@ def open_shared(directory: str, **options: Any) -> Any:
     return lmdb.open(directory, **options)
 
 
-class _GuardedEnvironment:
+class _GuardedEnvironment(ABC):
     def __init__(self, directory: str, options: dict[str, Any]) -> None:
         self._directory = directory
         self._lmdb: Any = None
@@ -57,8 +58,9 @@ class _GuardedEnvironment:
     def __getattr__(self, name: str) -> Any:
         return getattr(self._lmdb, name)
 
+    @abstractmethod
     def _open(self, options: dict[str, Any]) -> None:
-        raise NotImplementedError
+        """Open the environment and set `_lmdb`. The caller holds the guard."""
 
     def _guarded(self, call: Callable[[], T]) -> T:
         with self._thread_lock:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
@@ -41,12 +42,12 @@ class Query(bytes):
     limit: int
 
 
-class QueryReader:
+class QueryReader(ABC):
     """The base of the readers. `Reader` documents the methods."""
 
+    @abstractmethod
     def fetch(self, query: Query, ranges: Iterable[KeyRange]) -> Any:
         """Return the result of `query`. `ranges` are the keys that it depends on, for detecting conflicting writes."""
-        raise NotImplementedError
 
     def head(self) -> int:
         return int(self.fetch(HEAD_QUERY, ()))
