@@ -5,6 +5,7 @@ This describes what `resolutions.tell_consumer` does, so it must change with it.
 
 from __future__ import annotations
 
+from functools import cache
 from typing import Final
 
 import msgspec
@@ -47,7 +48,7 @@ class Forecast:
     def __init__(self, store: _storage.Store, indexes: cursor_actions.Indexes) -> None:
         self._store = store
         self._indexes = indexes
-        self._failed_retries: dict[str, FailedRetries | None] = {}
+        self._failed_retries = cache(self._read_failed_retries)
 
     def consequence(self, effect: EffectDetail, outcome: object, resend: bool = False) -> Consequence:
         """Return what follows if `Admin.resolve` accepts these arguments now."""
@@ -79,9 +80,7 @@ class Forecast:
     def _for_consumer(self, event: ConsumedEvent, stream: str | None, *, resend: bool) -> tuple[bool, str]:
         if event.state not in ("unread", "queued") and not resend:
             return False, f"until you retry its event, or {_SHARED_KEY}"
-        if event.consumer not in self._failed_retries:
-            self._failed_retries[event.consumer] = self._read_failed_retries(event.consumer)
-        retries = self._failed_retries[event.consumer]
+        retries = self._failed_retries(event.consumer)
         if retries and (failed := retries.before(event.position, stream, is_unread=event.state == "unread")):
             return True, f"once the failed retry at position {failed} has run or is dismissed"
         return True, "by its consumer, now or when the consumer next runs"
