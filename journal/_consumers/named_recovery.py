@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import functools
+import inspect
 import math
-from typing import Final
+from collections.abc import Callable
+from typing import Any, Final, TypeVar, cast
 
 from msgspec.structs import replace
 
@@ -33,12 +36,13 @@ from recovery.source import WalkOptions
 _SLEEP_SECONDS_MIN: Final = 0.05
 """Each sleep uses up some of `max_sleep`, so that the call ends even if `retry_at` is always in the past."""
 _HISTORY_TABLES: Final = (_storage.CURSORS, CURSOR_ACTIONS, _storage.EFFECTS, _storage.OPEN, _storage.PRUNED)
+_Method = TypeVar("_Method", bound=Callable[..., Any])
 
 
 def recover(
     ctx: Context,
     hooks: Hooks,
-    from_cursor: int | str,
+    from_cursor: int | str | None,
     options: WalkOptions[Committed],
     *,
     start: Start | None,
@@ -46,6 +50,12 @@ def recover(
     timeout: Duration | None,
 ) -> Steps[Settled]:
     """Recover from a position or from a saved cursor. See `Journal.recover`."""
+    if from_cursor is None:
+        raise TypeError(
+            'from_cursor is missing or None. Pass a name, as in recover("payments", intents=...), and the journal will '
+            "remember which events it has handled. Passing 0 goes through every stored event again, so an effect that "
+            "you add later would run for all past events too."
+        )
     seconds = to_seconds(max_sleep, "max_sleep")
     deadline = math.inf
     if timeout is not None:
@@ -62,6 +72,22 @@ def recover(
             "If it is a position, convert it with int()."
         )
     return _Recovery(ctx, hooks, from_cursor, options, start, seconds).catch_up(deadline)
+
+
+def explains_missing_cursor(method: _Method) -> _Method:
+    """Make a `recover` method take a missing `from_cursor` as `None`, which `recover` above rejects with advice.
+
+    Python's own error only asks for an argument, and the obvious one to add is 0. Type checkers and `inspect.signature`
+    still see a required parameter.
+    """
+
+    def call(self: object, from_cursor: object = None, *arguments: object, **options: object) -> Any:
+        return method(self, from_cursor, *arguments, **options)
+
+    async def call_async(self: object, from_cursor: object = None, *arguments: object, **options: object) -> Any:
+        return await method(self, from_cursor, *arguments, **options)
+
+    return cast("_Method", functools.wraps(method)(call_async if inspect.iscoroutinefunction(method) else call))
 
 
 def _has_history(reader: _storage.Reader) -> bool:

@@ -112,7 +112,7 @@ def test_warning_about_an_old_event_does_not_require_the_old_lines(tmp_path: Pat
     with journal.open(path) as j:
         j.append_all("s", [("first", 1), ("second", 2)])
     with journal.open(path, logger=json_logger(log)) as j:
-        assert j.recover(intents=lambda event: [journal.Intent(event.op_id, run=lambda: 1 / 0)]).stopped
+        assert j.recover(0, intents=lambda event: [journal.Intent(event.op_id, run=lambda: 1 / 0)]).stopped
 
     assert run("audit", "logs", path, log).exit_code == 0
 
@@ -228,7 +228,7 @@ def write_every_record_kind(j: journal.Journal) -> None:
         with pytest.raises(EffectUnresolvedError):
             j.effect("charge", run=lambda: 1 / 0, reconcile=lambda: 1 / 0)
     j.admin.resolve("charge", journal.Uncertain(), expected_position=j.head(), actor="ann", reason="by telephone")
-    j.recover(intents=lambda _committed: [journal.Intent(("mail", 1), run=decline, reconcile=not_found)])
+    j.recover(0, intents=lambda _committed: [journal.Intent(("mail", 1), run=decline, reconcile=not_found)])
     j.effect(("mail", 1), run=lambda: "message-1", reconcile=not_found)
     j.clear_effect(("mail", 1), reason="it came back")
     j.step("quote", lambda: 1)
@@ -397,6 +397,6 @@ def test_log_with_ids_from_metadata_matches(tmp_path: Path) -> None:
     path, log = tmp_path / "journal", tmp_path / "log.jsonl"
     with journal.open(path, logger=standard_logger(log)) as j:
         j.append("orders", 1, op_id="1", metadata={"correlation_id": "x' position=9\njournal_id='y"})
-        j.recover(intents=lambda event: [journal.Intent("mail", run=lambda: None)])
+        j.recover(0, intents=lambda event: [journal.Intent("mail", run=lambda: None)])
 
     assert run("audit", "logs", path, log, "--complete").exit_code == 0

@@ -452,13 +452,13 @@ def test_imported_time_is_not_taken_for_the_time_of_the_backup(live: Journal, is
     live.append("a", 1, op_id="1")
     live.store.import_events([{"stream": "b", "op_id": "1", "at": at.isoformat(), "data": 1}])
     live.store.backup("copy")
-    live.recover(intents=intents)
+    live.recover(0, intents=intents)
 
     with journal.open("copy", grace=0) as j:
         if is_erased:  # The time of the import is then unknown, so the window counts as closed.
             j.admin.erase_stream("b", **SIGNED)
         j.admin.confirm_restored(logs=[LOG], actor="ann", reason="restored")
-        assert bool(j.recover(intents=intents).stopped) == is_erased
+        assert bool(j.recover(0, intents=intents).stopped) == is_erased
 
 
 def test_cut_last_line_causes_only_a_warning(intent: str) -> None:

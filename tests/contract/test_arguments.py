@@ -46,6 +46,7 @@ VALID_ARGUMENTS: dict[str, Any] = {
     "position": 0,
     "name": "n",
     "cursor": 0,
+    "from_cursor": 0,
     "after": 0,
     "through": 1,
     "directory": "copy",

@@ -223,7 +223,7 @@ CALLS: dict[str, Callable[[AsyncJournal], Coroutine[Any, Any, Any]]] = {
     "run_effect": lambda a: a.run_effect("new", unused()),
     "step": lambda a: a.step("new", unused()),
     "clear_effect": lambda a: a.clear_effect("open", reason="r"),
-    "recover": lambda a: a.recover(intents=lambda c: [Intent("new", run=unused())]),
+    "recover": lambda a: a.recover(0, intents=lambda c: [Intent("new", run=unused())]),
     "save_cursor": lambda a: a.save_cursor("c", 1),
 }
 
@@ -365,7 +365,7 @@ def test_cancelled_recovery_starts_no_more_effects(path: Path, style: str, *, as
                 batch = [Intent(("k", c.op_id, n), run=blocker.run if n == 0 else unused()) for n in range(3)]
                 return batch if as_list else iter(batch)
 
-            recovery = spawn(a.recover(intents=intents))
+            recovery = spawn(a.recover(0, intents=intents))
             await blocker.wait_until_entered()
             await cancel_and_wait(recovery)
             blocker.open()
@@ -390,7 +390,7 @@ def test_recovery_cancelled_during_intents_starts_no_more_effects(path: Path) ->
                     await blocker.run()
                 return iter([Intent(c.op_id, run=(lambda: "result") if c.op_id == "1" else unused())])
 
-            recovery = spawn(a.recover(intents=intents))
+            recovery = spawn(a.recover(0, intents=intents))
             await blocker.wait_until_entered()
             await cancel_and_wait(recovery)
             blocker.open()
@@ -509,7 +509,7 @@ def test_system_exit_and_keyboard_interrupt_propagate(
             elif callback == "body":
                 await a.step("k", blocker.run)
             else:
-                await a.recover(intents=blocker.run)
+                await a.recover(0, intents=blocker.run)
         except BaseException as caught:
             seen.append(caught)
             raise
@@ -655,7 +655,7 @@ def test_sync_api_on_loop_thread_raises(path: Path) -> None:
                 j.effects,
                 lambda: j.clear_effect("k", reason="r"),
                 lambda: j.admin.resolve("k", Uncertain(), expected_position=1, actor="ann", reason="r"),
-                lambda: j.recover(intents=unused()),
+                lambda: j.recover(0, intents=unused()),
                 lambda: j.save_cursor("c", 0),
                 lambda: j.cursor("c"),
                 j.close,
@@ -700,7 +700,7 @@ def test_callbacks_inherit_context_variables(path: Path) -> None:
                     await a.effect(f"open {kind}", run=failing, reconcile=unused())
                 await a.effect(f"open {kind}", run=unused(), reconcile=make_callback(f"reconcile {kind}"))
                 await a.step(kind, make_callback(f"body {kind}"))
-                await a.recover(intents=make_callback(f"intents {kind}"))
+                await a.recover(0, intents=make_callback(f"intents {kind}"))
 
     run_async(main())
 

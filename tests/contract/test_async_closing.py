@@ -95,7 +95,7 @@ def test_methods_raise_after_close(path: Path) -> None:
             lambda: a.run_effect("k", unused()),
             lambda: a.step("k", unused()),
             lambda: a.get_effect("k"),
-            lambda: a.recover(intents=unused()),
+            lambda: a.recover(0, intents=unused()),
             lambda: asyncio.to_thread(a.store.stats),
             lambda: asyncio.to_thread(a.store.verify),
             lambda: asyncio.to_thread(a.admin.status),

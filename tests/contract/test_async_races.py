@@ -121,7 +121,7 @@ def test_recovery_cancelled_during_a_shared_commit_withdraws_the_next_intent(pat
 
         async with journal.open_async(path) as a:
             await a.append("s", 1, op_id="1")
-            recovery = asyncio.create_task(a.recover(intents=lambda _: [Intent("a", run), Intent("b", never)]))
+            recovery = asyncio.create_task(a.recover(0, intents=lambda _: [Intent("a", run), Intent("b", never)]))
             await asyncio.wait([recovery])
 
     never = unused()

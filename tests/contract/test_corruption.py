@@ -381,7 +381,7 @@ def test_recovery_settles_operations_before_corrupt_one(corrupt_at_11: Journal, 
         return [Intent(committed.effect_key("e"), lambda: ran.append(committed.position))]
 
     with pytest.raises(CorruptRecordError) as caught:
-        corrupt_at_11.recover(intents=intents, concurrency=concurrency)
+        corrupt_at_11.recover(0, intents=intents, concurrency=concurrency)
 
     assert caught.value.position == 11
     assert sorted(ran) == list(range(1, 11))

@@ -44,7 +44,7 @@ def test_idempotency_window_of_an_intent_accepts_timedelta(open_journal: Callabl
     reasons = []
 
     for _ in range(3):
-        stopped = j.recover(intents=lambda _: [Intent("charge", time_out, idempotent=HOUR)]).stopped
+        stopped = j.recover(0, intents=lambda _: [Intent("charge", time_out, idempotent=HOUR)]).stopped
         reasons.append(stopped and stopped.reason)
         clock.advance(0.75 * HOUR)
 

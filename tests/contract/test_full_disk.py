@@ -216,11 +216,11 @@ def test_recovery_raises_on_full_disk_and_resumes_without_duplicates(j: Journal,
         return [Intent(committed.op_id, runs[committed.data], reconcile=unused())]
 
     with pytest.raises(JournalFullError):
-        j.recover(intents=intents, stream="s")
+        j.recover(0, intents=intents, stream="s")
     assert [run.count for run in runs] == [1, 1, 0, 0]
     assert [record.phase for record in j.effects(prefix="1")] == ["accepted"]
     disk.allow_all()
-    settled = j.recover(intents=intents, stream="s")
+    settled = j.recover(0, intents=intents, stream="s")
 
     assert (settled.stopped, settled.reused, settled.ran) == (None, 2, 2)
     assert [run.count for run in runs] == [1, 1, 1, 1]

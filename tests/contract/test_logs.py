@@ -92,7 +92,9 @@ def test_intent_and_outcome_are_logged(logged_journal: Journal, logger: Recordin
 def test_recovered_outcomes_log_elapsed_time(logged_journal: Journal, logger: RecordingLogger) -> None:
     logged_journal.append_all("s", [("1", 1), ("2", 2)])
 
-    logged_journal.recover(intents=lambda c: [Intent((c.op_id, n), Stub("proof"), reconcile=unused()) for n in (1, 2)])
+    logged_journal.recover(
+        0, intents=lambda c: [Intent((c.op_id, n), Stub("proof"), reconcile=unused()) for n in (1, 2)]
+    )
 
     assert all(line.values["elapsed_ms"] >= 0 for line in logger.named("effect_accepted"))
     assert not any("elapsed_ms" in line.values for line in logger.named("effect_intended"))

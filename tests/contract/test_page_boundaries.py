@@ -222,7 +222,7 @@ def test_recovery_runs_the_effect_of_every_event(j: Journal) -> None:
     sent: list[str] = []
     place_orders(j)
 
-    j.recover(intents=lambda event: [Intent(event.op_id, partial(sent.append, event.op_id))])
+    j.recover(0, intents=lambda event: [Intent(event.op_id, partial(sent.append, event.op_id))])
 
     assert sent == NAMES
 

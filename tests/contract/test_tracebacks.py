@@ -20,7 +20,7 @@ def functions(error: BaseException, *packages: str) -> list[str]:
 @pytest.mark.parametrize(
     "call,expected",
     [
-        (lambda j: j.recover(99, intents=unused()), InvalidCursorError),
+        (lambda j: j.save_cursor("mail", 99), InvalidCursorError),
         (lambda j: j.append("orders", 1, op_id="1", expected=7), SequenceConflictError),
         (lambda j: j.append("orders", 1, op_id="1", expected="7"), TypeError),
         (lambda j: j.sequence(""), ValueError),
@@ -34,6 +34,13 @@ def test_mistake_shows_the_method_and_the_line_that_raised(
         call(j)
 
     assert len(functions(raised.value, "journal", "recovery")) == 2
+
+
+def test_mistake_in_recover_also_shows_only_its_decorator(j: Journal) -> None:
+    with pytest.raises(InvalidCursorError) as raised:
+        j.recover(99, intents=unused())
+
+    assert len(functions(raised.value, "journal", "recovery")) == 3
 
 
 def test_mistake_in_a_block_shows_only_the_frames_of_the_block() -> None:
@@ -52,7 +59,7 @@ def test_exception_keeps_the_frames_of_the_application(j: Journal) -> None:
 
     j.append("orders", 1, op_id="1")
     with pytest.raises(InvalidCursorError) as raised:
-        j.recover(intents=intents)
+        j.recover(0, intents=intents)
 
     assert functions(raised.value, __name__)[-2:] == ["intents", "check_cursor"]
 

@@ -23,7 +23,7 @@ with journal.open("j", events=Model | Plain, state=journal.Reducer(int, lambda n
     j.append_all("s", [("1", Model(at=datetime.date.min)), ("2", Plain(decimal.Decimal(1)))])
     intents = lambda c: [journal.Intent(c.op_id, lambda: 1 / 0, reconcile=str, request=c.data)]
     for _ in range(2):
-        j.recover(intents=intents, concurrency=2)
+        j.recover(0, intents=intents, concurrency=2)
     j.store.compact("s", 1, past_effects=["1"]), list(j.store.verify(deep=True))
     j.store.backup("backup"), j.store.vacuum()
 # Forks wait for these two imports.

@@ -152,7 +152,7 @@ def test_stream_erasure_covers_snapshots_old_epochs_and_effects(path: Path) -> N
         j.append("bob", MARKER, op_id="old")
         j.store.reset("bob")
         event = j.append("bob", MARKER, op_id="1")
-        j.recover(intents=lambda _: [journal.Intent("welcome", lambda: MARKER)])
+        j.recover(0, intents=lambda _: [journal.Intent("welcome", lambda: MARKER)])
         j.step(event.effect_key("quote"), lambda: MARKER)
         leave_failed(j, event.effect_key("mail"), MARKER)
         j.append("eve", "kept", op_id="2")

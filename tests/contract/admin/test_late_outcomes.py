@@ -55,7 +55,7 @@ def cut_off(j: Journal, empty_postgres_journal: str, clock: Clock) -> CutOff:
 
 
 def charge(j: Journal, run: Callable[[], object], *, idempotent: Any = False, **options: Any) -> None:
-    j.recover(intents=lambda _: [Intent("charge", run, idempotent=idempotent, **options)])
+    j.recover(0, intents=lambda _: [Intent("charge", run, idempotent=idempotent, **options)])
 
 
 @pytest.mark.parametrize("answer", ["first", NotPerformed()], ids=["success", "failure"])

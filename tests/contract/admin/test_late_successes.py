@@ -43,7 +43,7 @@ def test_effect_with_a_late_success_waits_for_an_operator(j: Journal, clock: Clo
     # The second intent would be recorded together with the outcome of the first.
     order = [Intent("reserve", Stub("held"), idempotent=False), Intent("charge", again, idempotent=False)]
 
-    stopped = j.recover(intents=lambda _: order).stopped
+    stopped = j.recover(0, intents=lambda _: order).stopped
 
     assert again.count == 0
     assert stopped is not None

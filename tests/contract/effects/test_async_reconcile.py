@@ -276,6 +276,7 @@ def test_all_callbacks_can_be_sync_or_async(path: Path, style: str) -> None:
             with pytest.raises(EffectFailedError):
                 await a.run_effect("again", unused(), retry_failed=make_callback("retry_failed", answer=False))
             settled = await a.recover(
+                0,
                 intents=styled(style, intents),
                 on_unresolved=make_callback("on_unresolved", "retry"),
                 on_uncertain=make_callback("on_uncertain", "continue"),
@@ -296,7 +297,7 @@ def test_sync_api_rejects_coroutine_functions(path: Path) -> None:
                 lambda: a.sync.effect("k", run=unused(), reconcile=failing),
                 lambda: a.sync.run_effect("k", failing),
                 lambda: a.sync.step("k", failing),
-                lambda: a.sync.recover(intents=failing),  # type: ignore[arg-type]  # deliberately invalid
+                lambda: a.sync.recover(0, intents=failing),  # type: ignore[arg-type]  # deliberately invalid
             ):
                 with pytest.raises(TypeError):
                     await asyncio.to_thread(call)
@@ -316,7 +317,7 @@ def test_intents_are_called_once_for_each_operation_in_order(path: Path, style: 
     async def main() -> None:
         async with journal.open_async(path) as j:
             await j.append_all("orders", [(str(number), number) for number in range(5)])
-            assert (await j.recover(intents=styled(style, intents))).ran == 5
+            assert (await j.recover(0, intents=styled(style, intents))).ran == 5
 
     asyncio.run(main())
 

@@ -259,13 +259,13 @@ def test_cancelled_recovery_is_recorded_consistently_with_provider(scenario: Sce
             assert (record.phase == "accepted") == (record.key in deliveries.returned), record
             assert record.phase != "intent" or record.reason, record
         assert len(records) == 4 or scenario.outcome == "cancelled"
-        settled = await a.recover(intents=intents, stream=name)
+        settled = await a.recover(0, intents=intents, stream=name)
         assert settled.stopped is None
         for c in [c async for c in a.read(name)]:
             assert deliveries.delivered.count(c.effect_key("ask")) == 1
             assert deliveries.returned.count(c.effect_key("again")) == 1
 
-    scenario.each_step(lambda a, name: a.recover(intents=intents, stream=name), check, before=append)
+    scenario.each_step(lambda a, name: a.recover(0, intents=intents, stream=name), check, before=append)
 
 
 def test_cancelled_compact_and_reset_are_atomic(scenario: Scenario) -> None:

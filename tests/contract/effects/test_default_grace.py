@@ -160,7 +160,7 @@ def test_none_counts_at_once_for_an_attempt_that_a_restore_has_lost(
     with open_default(logger=json_logger(log)) as original:
         original.append("orders", {}, op_id="1")
         original.store.backup(tmp_path / "backup")
-        original.recover(intents=lambda _: [Intent("undeclared", run=str)])
+        original.recover(0, intents=lambda _: [Intent("undeclared", run=str)])
         leave_open(original, "k")
     assert "intent_undeclared" in log.read_text()  # The confirmation must read past this line.
     journal.restore(tmp_path / "backup", tmp_path / "copy", clock=clock)

@@ -187,7 +187,7 @@ def test_outcome_is_recorded_if_the_next_intent_does_not_fit(j: Journal) -> None
     plan_commits(j, None, FULL, None, FULL)
 
     with pytest.raises(JournalFullError):
-        j.recover(intents=lambda _: [Intent("a", Stub("id")), Intent("b", unused())])
+        j.recover(0, intents=lambda _: [Intent("a", Stub("id")), Intent("b", unused())])
 
     assert (phases(j, "a"), phases(j, "b")) == (["intent", "accepted"], [])
 
@@ -205,7 +205,7 @@ def test_intent_is_not_committed_ahead_of_an_iterator(j: Journal) -> None:
     j.append_all("s", [(name, 1) for name in "abc"])
     containers: dict[str, Callable[..., Any]] = {"a": list, "b": iter, "c": list}
 
-    j.recover(intents=lambda c: containers[c.op_id]([Intent(c.op_id, Stub("id"))]))
+    j.recover(0, intents=lambda c: containers[c.op_id]([Intent(c.op_id, Stub("id"))]))
 
     assert [entry.fields["key"] for entry in j.store.log(after=3)] == list("aabbcc")
 
@@ -223,7 +223,7 @@ def test_recovery_ends_if_one_of_its_tasks_is_cancelled_before_it_starts() -> No
             await a.append("s", 1, op_id="1")
             asyncio.get_running_loop().set_task_factory(create)
             with pytest.raises(asyncio.CancelledError):
-                await a.recover(intents=lambda _: [Intent("k", unused())], concurrency=2)
+                await a.recover(0, intents=lambda _: [Intent("k", unused())], concurrency=2)
 
             assert await a.head() == 1
 
@@ -238,7 +238,7 @@ def test_recovery_on_a_closed_loop_is_collected_without_errors() -> None:
     async def main() -> None:
         a = await journal.open_async(":memory:")
         await a.append("s", 1, op_id="1")
-        await a.recover(intents=lambda _: [Intent("k", run)])
+        await a.recover(0, intents=lambda _: [Intent("k", run)])
 
     loop, report = asyncio.new_event_loop(), Stub(None)
     loop.set_exception_handler(lambda _, context: report(context["message"]))

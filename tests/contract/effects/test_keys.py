@@ -177,7 +177,7 @@ def test_effect_key_is_valid_for_longest_op_id(j: Journal, character: str) -> No
     stream, op_id = character * (255 // size), character * (4096 // size)
     j.append(stream, 1, op_id=op_id)
 
-    settled = j.recover(intents=lambda c: [Intent(c.effect_key("mail", op_id), Stub("m-1"), reconcile=unused())])
+    settled = j.recover(0, intents=lambda c: [Intent(c.effect_key("mail", op_id), Stub("m-1"), reconcile=unused())])
 
     assert (settled, settled.stopped, settled.ran) == (1, None, 1)
     assert [r.key for r in j.effects(prefix=(stream, 1, op_id))] == [(stream, 1, op_id, "mail", op_id)]

@@ -221,7 +221,8 @@ def test_recovery_reconciles_after_the_window(j: Journal, clock: Clock, answer: 
     for _ in range(3):
         # The new effect before it offers to share a commit with the next intent.
         j.recover(
-            intents=lambda _: [Intent(str(clock.now), Stub(1)), Intent("k", run, reconcile=reconcile, idempotent=100)]
+            0,
+            intents=lambda _: [Intent(str(clock.now), Stub(1)), Intent("k", run, reconcile=reconcile, idempotent=100)],
         )
         clock.advance(50 * SECOND)
 

@@ -61,7 +61,7 @@ class LazySender:
 @pytest.mark.parametrize("body", [send_async, send_lazily, stream])
 def test_body_that_never_started_runs_after_a_fix(j: Journal, body: Any, idempotent: Any) -> None:
     def deploy(send: Any) -> None:
-        j.recover(intents=lambda event: [Intent("mail", functools.partial(send, event.data), idempotent=idempotent)])
+        j.recover(0, intents=lambda event: [Intent("mail", functools.partial(send, event.data), idempotent=idempotent)])
 
     j.append("orders", 1, op_id="a")
     deploy(traced(body))

@@ -152,7 +152,7 @@ def positions_and_streams(j: Journal) -> list[tuple[int, str | None]]:
 def test_cursor_of_one_stream_is_refused_for_others(j: Journal, later_stream: str | None) -> None:
     j.append("refunds", 1, op_id="refund")
     j.append("orders", 1, op_id="order")
-    j.save_cursor("mails", j.recover(intents=no_intents, stream="orders"))
+    j.save_cursor("mails", j.recover(0, intents=no_intents, stream="orders"))
 
     with pytest.raises(ValueError, match="belongs to stream 'orders'"):
         j.save_cursor("mails", j.recover(j.cursor("mails"), intents=no_intents, stream=later_stream))
@@ -163,7 +163,7 @@ def test_cursor_of_one_stream_is_refused_for_others(j: Journal, later_stream: st
 def test_passed_stream_overrides_that_of_the_recovery(j: Journal) -> None:
     j.append("orders", 1, op_id="order")
 
-    j.save_cursor("mails", j.recover(intents=no_intents), stream="orders")
+    j.save_cursor("mails", j.recover(0, intents=no_intents), stream="orders")
 
     assert positions_and_streams(j) == [(1, "orders")]
 

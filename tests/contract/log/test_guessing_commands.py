@@ -173,7 +173,7 @@ def test_execute_step_is_not_ended_by_a_wrong_guess(bank: Journal, other: Journa
     other.append_across([("ann", "opening", 10), ("requests", "1", 1)])
 
     for _ in range(2):
-        bank.recover(intents=lambda _: [Execute(act, "ann", if_empty, name="double")], stream="requests")
+        bank.recover(0, intents=lambda _: [Execute(act, "ann", if_empty, name="double")], stream="requests")
 
     assert (seen, amounts(other)) == ([0, 10], [10, 10])
 

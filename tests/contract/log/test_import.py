@@ -132,7 +132,7 @@ def test_recovery_runs_only_the_effects_of_appended_events(j: Journal) -> None:
     def intents(event: Committed) -> Iterator[Intent]:
         yield Intent(event.effect_key("mail"), lambda: sent.append(event.op_id))
 
-    assert j.recover(intents=intents) == int(last)
+    assert j.recover(0, intents=intents) == int(last)
     assert sent == ["2"]
 
 
@@ -200,4 +200,4 @@ def test_restored_journal_has_no_effect_to_look_up(j: Journal, tmp_path: Path) -
     with journal.open(tmp_path / "backup") as restored:
         assert restored.store.import_events([row(1), row(2)]) == 1
         assert restored.admin.restored() is not None
-        assert restored.recover(intents=lambda _: pytest.fail("intents was called")) == int(restored.head())
+        assert restored.recover(0, intents=lambda _: pytest.fail("intents was called")) == int(restored.head())

@@ -111,7 +111,7 @@ def test_effects_pass_on_the_ids_of_their_own_event(open_journal: OpenJournal, c
     def intents(event: Committed) -> list[Intent]:
         return [Intent(event.op_id, run=lambda: j.append("mails", 1, op_id=event.op_id).position)]
 
-    j.recover(intents=intents, concurrency=concurrency)
+    j.recover(0, intents=intents, concurrency=concurrency)
     j.append("later", 1, op_id="b")
 
     assert {event.op_id: event.metadata for event in j.read("mails")} == expected
@@ -131,7 +131,7 @@ def test_own_metadata_takes_precedence_over_inherited_ids(j: Journal) -> None:
         j.append("mails", 2, op_id="2", metadata=largest)
 
     j.append("orders", 1, op_id="1", metadata=METADATA)
-    j.recover(intents=lambda event: [Intent("mail", run=run)])
+    j.recover(0, intents=lambda event: [Intent("mail", run=run)])
 
     assert stored(j, "mails") == [IDS | {"traceparent": "own"}, largest]
 

@@ -100,7 +100,7 @@ def test_deeply_nested_entry_is_refused_without_being_decoded(tmp_path: Path) ->
 
 def test_recover_drains_every_page_in_order(tmp_path: Path) -> None:
     with open_with_entries(tmp_path, *((str(n), n) for n in range(600))) as j:
-        assert j.recover(intents=lambda _: []) == 600
+        assert j.recover(0, intents=lambda _: []) == 600
         assert [one.data for one in j.read()] == list(range(600))
         assert j.admin.outbox() == []
 

@@ -108,7 +108,7 @@ def test_upcast_failure_has_position_and_tag(open_journal: Open, upcast: Any, re
     calls: list[Callable[[], Any]] = [
         lambda: next(reader),
         lambda: j.load("s"),
-        lambda: j.recover(intents=lambda _: []),
+        lambda: j.recover(0, intents=lambda _: []),
         lambda: j.append("s", Opened("b"), op_id="3"),
     ]
     for call in calls:
@@ -151,7 +151,7 @@ def test_upcast_applies_to_recovery_reducer_and_hooks(open_journal: Open) -> Non
         seen.append(committed.data)
         return []
 
-    j.recover(intents=intents)
+    j.recover(0, intents=intents)
 
     assert j.load("s").state == ["a", "b"]
     assert seen == [(Opened("b"), ["a"]), Opened("a"), Opened("b")]

@@ -312,7 +312,7 @@ def test_pruned_effect_stays_pruned_in_copy(j: Journal, open_journal: Open, dest
     with pytest.raises(EffectPrunedError):
         restored_journal.run_effect("k", unused())
     restored_journal.append("s", 1, op_id="1")
-    settled = restored_journal.recover(intents=lambda _: [Intent("k", unused())])
+    settled = restored_journal.recover(0, intents=lambda _: [Intent("k", unused())])
     assert (settled.reused, settled.stopped) == (1, None)
 
 
@@ -368,7 +368,7 @@ def test_recovery_of_unconfirmed_copy_accepts_and_runs_no_new_effect(
         key = ("mail", number)
         return [Intent(key, lambda: provider.deliver(key), reconcile=lambda: prove(key))]
 
-    settled = restored_journal.recover(intents=intents, concurrency=concurrency)
+    settled = restored_journal.recover(0, intents=intents, concurrency=concurrency)
 
     assert settled == 0
     assert (settled.reconciled, settled.ran) == (0, 0)
@@ -404,13 +404,13 @@ def test_recovery_after_confirmation_looks_up_effects_of_earlier_operations(
     restored_journal.close()
     restored_journal = open_journal(destination)
 
-    early = restored_journal.recover(intents=intents, concurrency=concurrency)
+    early = restored_journal.recover(0, intents=intents, concurrency=concurrency)
     assert early.ran == 0
     assert "may still arrive" in str(early.stopped)
     append(restored_journal, "new")
     provider.deliver("appended again")  # The request of the lost process arrives late.
     clock.advance(30 * 10**9)
-    settled = restored_journal.recover(intents=intents, concurrency=concurrency)
+    settled = restored_journal.recover(0, intents=intents, concurrency=concurrency)
 
     assert (settled.ran, settled.stopped) == (2, None)
     assert "new" not in looked_up
@@ -447,7 +447,7 @@ def test_cursor_from_before_a_restore_skips_no_operation(
     j.store.backup(destination)
     append(j, "lost")
     append(j, "also lost")
-    cursor = j.recover(intents=intents)
+    cursor = j.recover(0, intents=intents)
     restored_journal = open_journal(destination)
     keys = [f"new {number}" for number in range(new_operations)]
     for key in keys:

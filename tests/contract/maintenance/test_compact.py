@@ -116,7 +116,7 @@ def test_compact_does_not_affect_other_streams(j: Journal) -> None:
 
     assert (j.store.floor("a"), j.store.floor("b"), j.store.floor("unknown"), j.store.floor()) == (0, 3, 0, 3)
     assert positions(j, "a") == [1, 2]
-    assert j.recover(intents=no_intents, stream="a") == 2
+    assert j.recover(0, intents=no_intents, stream="a") == 2
     with pytest.raises(CompactedCursorError):
         next(j.read())
     assert positions(j, after=3) == [4]
@@ -133,7 +133,7 @@ def test_each_stream_recovers_from_its_own_floor(j: Journal) -> None:
         return [Intent(c.effect_key("mail"), run)]
 
     with pytest.raises(CompactedCursorError):
-        j.recover(intents=intents)
+        j.recover(0, intents=intents)
     settled = [j.recover(j.store.floor(stream), intents=intents, stream=stream) for stream in j.streams()]
 
     assert settled == [4, 1]
@@ -143,7 +143,7 @@ def test_each_stream_recovers_from_its_own_floor(j: Journal) -> None:
 def test_floor_past_last_operation_keeps_caught_up_cursor_valid(j: Journal) -> None:
     fill(j, 2)
     accept(j, "k")
-    settled = j.recover(intents=no_intents)
+    settled = j.recover(0, intents=no_intents)
     j.save_cursor("reader", settled)
 
     assert j.store.compact("s", j.head()) == 4
@@ -168,7 +168,7 @@ def test_compact_during_read_raises_at_next_page(j: Journal, start_peer: Callabl
 
     first = next(reader)
     with pytest.raises(CompactedCursorError) as caught:
-        j.recover(intents=intents)
+        j.recover(0, intents=intents)
     with pytest.raises(CompactedCursorError):
         list(reader)
 
@@ -634,13 +634,13 @@ def test_reset_stream_recovers_from_any_cursor(j: Journal) -> None:
     def intents(c: Committed) -> list[Intent]:
         return [Intent(c.effect_key("mail"), run)]
 
-    assert j.recover(intents=intents) == 2
+    assert j.recover(0, intents=intents) == 2
     j.store.reset("s")
     j.save_cursor("reader", 1, stream="s")
     position = j.append("s", {"n": 1}, op_id="op-1").position
 
     assert j.recover(j.cursor("reader"), intents=intents, stream="s") == position
-    assert j.recover(intents=intents) == position
+    assert j.recover(0, intents=intents) == position
     assert run.count == 3
     assert [event.phase for event in j.store.history(first[0].effect_key("mail"))] == ["intent", "accepted"]
 
@@ -653,7 +653,7 @@ def test_reset_clears_floor(j: Journal) -> None:
 
     assert (j.store.floor("s"), j.store.floor()) == (0, 0)
     assert positions(j, "s") == positions(j) == []
-    assert j.recover(intents=no_intents) == 0
+    assert j.recover(0, intents=no_intents) == 0
     j.append("s", 1, op_id="op-1")
     assert positions(j) == [8]
     assert_verifies(j)

@@ -341,7 +341,7 @@ def test_duplicate_keeps_its_event_until_it_is_acknowledged(j: Journal, clock: C
         leave_open(j, key)
     else:
         with pytest.raises(KeyboardInterrupt):
-            j.recover(intents=lambda _: [Intent(key, Stub(KeyboardInterrupt()), reconcile=Stub())])
+            j.recover(0, intents=lambda _: [Intent(key, Stub(KeyboardInterrupt()), reconcile=Stub())])
     j.admin.resolve(key, NotPerformed("not in the provider's log"), **BY)
     accept(j, key)
     catch_up(j)

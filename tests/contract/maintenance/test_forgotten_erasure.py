@@ -37,7 +37,7 @@ def test_erasure_after_forgetting_leaves_no_address_or_deleted_name(
 ) -> None:
     j.append_all("user-ann", [("1", ADDRESS), ("2", ADDRESS)])
     j.append("user-bob", "bob@example.com", op_id="3")
-    j.recover(intents=lambda event: [Intent(("welcome", event.op_id), refuse, idempotent=False)])
+    j.recover(0, intents=lambda event: [Intent(("welcome", event.op_id), refuse, idempotent=False)])
     if ending == "resolve":
         j.admin.resolve(
             ("welcome", "1"), Accepted(ADDRESS), expected_position=j.head(), actor="ann", reason="sent by hand"

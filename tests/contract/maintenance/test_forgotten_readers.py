@@ -82,7 +82,7 @@ def test_intent_that_shares_the_previous_outcomes_commit_needs_its_event_too(j: 
         return mails(send, event)
 
     with pytest.raises(CompactedCursorError):
-        j.recover(intents=overtaken)
+        j.recover(0, intents=overtaken)
 
     assert send.calls == [("a",), ("kept",)]
 
@@ -101,7 +101,7 @@ def test_lookup_after_a_restore_records_nothing_for_a_forgotten_event(
         return [Intent(event.effect_key("mail"), unused, reconcile=lambda: "sent")]
 
     with pytest.raises(CompactedCursorError):
-        copy.recover(intents=overtaken)
+        copy.recover(0, intents=overtaken)
 
     assert list(copy.effects()) == []
 
@@ -149,7 +149,7 @@ def test_slow_recover_returns_no_cursor_beyond_events_that_it_has_missed(j: Jour
         return []
 
     with pytest.raises(CompactedCursorError):
-        j.recover(intents=overtaken)
+        j.recover(0, intents=overtaken)
 
 
 def test_slow_load_does_not_take_a_forgotten_past_for_an_empty_one(path: Path, clock: Clock, races: Races) -> None:

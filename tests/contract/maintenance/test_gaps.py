@@ -43,7 +43,7 @@ def restore(original: Journal, open_journal: Open, path: Path, tmp_path: Path) -
 
 
 def test_lost_cursor_skips_nothing_and_valid_cursor_is_accepted(original: Journal, restore: Open) -> None:
-    settled = original.recover(intents=lambda _: [])
+    settled = original.recover(0, intents=lambda _: [])
     j = restore()
     start = j.head()
     first = append(j, "new 1")

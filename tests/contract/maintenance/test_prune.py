@@ -357,15 +357,15 @@ def test_recovery_counts_pruned_effects_as_reused(j: Journal, clock: Clock, conc
         yield Intent(committed.effect_key("mail"), run=lambda: "m", reconcile=unused())
         yield Intent(committed.effect_key("charge"), run=lambda: "c")
 
-    assert j.recover(intents=intents).ran == 8
+    assert j.recover(0, intents=intents).ran == 8
     assert j.store.prune_effects(older_than=timedelta(0), keep=lambda r: r.key[2] == "1") == 6
     j.append("s", 4, op_id="4")
 
-    settled = j.recover(intents=intents, on_unresolved="retry", concurrency=concurrency)
+    settled = j.recover(0, intents=intents, on_unresolved="retry", concurrency=concurrency)
 
     assert (settled.stopped, settled.ran, settled.reused) == (None, 2, 8)
     assert int(settled) == j.head() - 4
-    assert j.recover(intents=intents, on_unresolved="skip").reused == 10
+    assert j.recover(0, intents=intents, on_unresolved="skip").reused == 10
 
 
 def test_recovery_reuses_pruned_effect_with_different_guarantee(j: Journal, clock: Clock) -> None:
@@ -373,7 +373,7 @@ def test_recovery_reuses_pruned_effect_with_different_guarantee(j: Journal, cloc
     accept(j, "k")
     j.store.prune_effects(older_than=timedelta(0))
 
-    settled = j.recover(intents=lambda committed: [Intent("k", run=unused())])
+    settled = j.recover(0, intents=lambda committed: [Intent("k", run=unused())])
 
     assert (settled.stopped, settled.reused, settled.ran) == (None, 1, 0)
 
@@ -511,7 +511,7 @@ def test_result_is_kept_while_a_saved_cursor_has_not_passed_its_event(j: Journal
     j.save_cursor("idle", 0, stream="refunds")  # It has no unread event, so it keeps nothing.
     accept(j, "earlier")
     j.append("orders", {}, op_id="1")
-    j.save_cursor("shipping", j.recover(intents=shipments))
+    j.save_cursor("shipping", j.recover(0, intents=shipments))
     clock.advance(DAY)
 
     assert j.store.prune_effects(older_than=timedelta(0)) == 1

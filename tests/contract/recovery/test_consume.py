@@ -177,7 +177,7 @@ def test_failed_effect_is_orphaned_for_others_only_once_its_cursor_is_deleted(op
     consume(j, str, "index")
     j.wait_for_cursor("index", position)
     delete_running_cursor(j, "mail")
-    stop = j.recover(intents=mail(str, "index")).stopped
+    stop = j.recover(0, intents=mail(str, "index")).stopped
 
     assert stop is not None
     assert stop.reason == "orphaned"

@@ -174,7 +174,7 @@ def test_condition_can_be_a_coroutine_function(tmp_path: Path) -> None:
                 return bool((await j.load("badge-1")).state)
 
             await j.append("badge-1", "ended", op_id="end")
-            await j.recover(intents=lambda _: [Intent("grant", unused(), idempotent=False, give_up_if=has_ended)])
+            await j.recover(0, intents=lambda _: [Intent("grant", unused(), idempotent=False, give_up_if=has_ended)])
             return await j.get_effect("grant")
 
     record = asyncio.run(main())

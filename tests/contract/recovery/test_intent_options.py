@@ -78,11 +78,11 @@ def test_permanent_failure_is_passed_again_after_pruning_and_a_deployment(
     with open_journal() as j:
         order(j, "bad")
         last = order(j, "good")
-        first = j.recover(intents=intents, concurrency=concurrency)
+        first = j.recover(0, intents=intents, concurrency=concurrency)
         assert j.store.prune_effects(older_than=timedelta(0)) == 2
 
     shop.options = {"idempotent": False if idempotent else "forever"}
-    second = open_journal().recover(intents=intents, concurrency=concurrency)
+    second = open_journal().recover(0, intents=intents, concurrency=concurrency)
 
     assert (first, first.ran, first.failed_permanently) == (last, 2, 1)
     assert (second, second.reused, second.failed_permanently) == (last, 2, 1)
@@ -91,7 +91,7 @@ def test_permanent_failure_is_passed_again_after_pruning_and_a_deployment(
 
 def test_permanent_failure_allows_compaction(j: Journal) -> None:
     position = order(j, "bad")
-    j.recover(intents=Shop().intents)
+    j.recover(0, intents=Shop().intents)
 
     assert j.store.compact("orders", position) == position
 
@@ -99,11 +99,11 @@ def test_permanent_failure_allows_compaction(j: Journal) -> None:
 def test_decline_that_was_not_recorded_does_not_ship(j: Journal) -> None:
     shop = Shop(permanent=(), reconcile=raising(NotPerformed("declined")))
     position = order(j, "bad")
-    assert j.recover(intents=shop.intents).stopped
+    assert j.recover(0, intents=shop.intents).stopped
 
     shop.options["permanent"] = DeclinedError
 
-    assert j.recover(intents=shop.intents) == position
+    assert j.recover(0, intents=shop.intents) == position
     assert (shop.attempts, shop.shipped) == (["bad", "bad"], [])
 
 
@@ -111,35 +111,35 @@ def test_decline_that_was_not_recorded_does_not_ship(j: Journal) -> None:
 def test_error_of_the_library_is_never_permanent(j: Journal, kind: type[Exception]) -> None:
     order(j, "1")
 
-    assert j.recover(intents=mail(raising(kind("1")), idempotent="forever", permanent=Exception)).stopped
-    assert j.recover(intents=mail(idempotent="forever")).ran == 1
+    assert j.recover(0, intents=mail(raising(kind("1")), idempotent="forever", permanent=Exception)).stopped
+    assert j.recover(0, intents=mail(idempotent="forever")).ran == 1
 
 
 def test_failure_of_a_nested_effect_is_not_permanent(j: Journal) -> None:
     order(j, "1")
     intents = mail(lambda: j.run_effect("inner", raising(DeclinedError())), idempotent=False, permanent=DeclinedError)
 
-    assert j.recover(intents=intents).stopped
+    assert j.recover(0, intents=intents).stopped
 
 
 @pytest.mark.parametrize("idempotent", [False, "forever"])
 @pytest.mark.parametrize("reconcile", [None, lambda: None])
 def test_idempotent_decides_whether_an_attempt_is_repeated(j: Journal, idempotent: Any, reconcile: object) -> None:
     order(j, "1")
-    j.recover(intents=mail(raising(Boom()), idempotent=idempotent, reconcile=reconcile))
+    j.recover(0, intents=mail(raising(Boom()), idempotent=idempotent, reconcile=reconcile))
 
-    settled = j.recover(intents=mail(idempotent=idempotent, reconcile=reconcile))
+    settled = j.recover(0, intents=mail(idempotent=idempotent, reconcile=reconcile))
 
     assert (settled.ran, settled.uncertain) == ((1, 0) if idempotent else (0, 1))
 
 
 def test_new_guarantee_reuses_an_accepted_effect_and_conflicts_with_an_unfinished_one(j: Journal) -> None:
     order(j, "1")
-    j.recover(intents=mail(idempotent=False))
+    j.recover(0, intents=mail(idempotent=False))
     order(j, "2")
-    j.recover(intents=mail(raising(Boom()), idempotent=False))
+    j.recover(0, intents=mail(raising(Boom()), idempotent=False))
 
-    settled = j.recover(intents=mail(idempotent="forever"))
+    settled = j.recover(0, intents=mail(idempotent="forever"))
 
     assert settled.stopped
     assert (settled.reused, settled.ran, settled.stopped.reason) == (1, 0, "conflict")
@@ -152,7 +152,7 @@ def test_undeclared_intent_is_logged_once_by_recover_and_by_a_consumer(
     j = open_journal(logger=(log := RecordingLogger()))
     for op_id in ("1", "2"):
         order(j, op_id)
-        j.recover(intents=mail(**options))
+        j.recover(0, intents=mail(**options))
 
     consume(j, "mail", mail(**options), order(j, "3"))
     j.wait_for_cursor("mail", order(j, "4"))
@@ -197,7 +197,7 @@ def test_key_that_an_event_repeats_with_another_run_is_logged_once(open_journal:
 
     for op_id in ("1", "2"):
         order(j, op_id)
-        j.recover(intents=lazily(intents) if is_lazy else intents)
+        j.recover(0, intents=lazily(intents) if is_lazy else intents)
 
     assert shipped == ["book", "book"]
     assert "an earlier intent of the event has its key" in log.only("effect_shared").values["reason"]
@@ -209,7 +209,7 @@ def test_key_that_an_event_repeats_with_the_same_run_or_request_is_not_logged(op
     same_run = [Intent("mail", "sent".upper), Intent("mail", "sent".upper)]
     same_request = [Intent("sms", lambda: "first", request="ann"), Intent("sms", lambda: "second", request="ann")]
 
-    settled = j.recover(intents=lambda _: same_run + same_request)
+    settled = j.recover(0, intents=lambda _: same_run + same_request)
 
     assert settled.ran == 2
     assert not log.named("effect_shared")
@@ -228,8 +228,8 @@ def pay_sellers(j: Journal, of_webhook: Any, of_recover: Any) -> tuple[Settled, 
 
     order(j, "ann")
     order(j, "bob")
-    j.recover(intents=intents, on_uncertain=of_recover)
-    return j.recover(intents=intents, on_uncertain=of_recover), paid
+    j.recover(0, intents=intents, on_uncertain=of_recover)
+    return j.recover(0, intents=intents, on_uncertain=of_recover), paid
 
 
 @pytest.mark.parametrize("is_function", [False, True])

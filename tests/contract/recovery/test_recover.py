@@ -117,10 +117,22 @@ def test_recovery_begins_after_the_cursor(j: Journal) -> None:
     assert seen == ["b", "c"]
 
 
-def test_cursor_defaults_to_zero(j: Journal) -> None:
+@pytest.mark.parametrize("arguments", [(), (None,)], ids=["missing", "None"])
+@pytest.mark.parametrize("options", [{}, {"start": "beginning"}], ids=["plain", "start"])
+def test_call_without_a_cursor_runs_nothing_and_suggests_a_name(j: Journal, arguments: Any, options: Any) -> None:
     append(j, "a")
+    mail = Stub(1)
 
-    assert j.recover(intents=intent_per_operation(Stub(1))) == 1
+    with pytest.raises(TypeError, match=r'recover\("payments", intents=.*0 goes through every stored event again'):
+        j.recover(*arguments, intents=intent_per_operation(mail), **options)
+
+    assert mail.count == 0
+
+
+def test_cursor_can_be_passed_by_keyword(j: Journal) -> None:
+    append(j, "a", "b")
+
+    assert j.recover(from_cursor=1, intents=intent_per_operation(Stub(1))).ran == 1
 
 
 def test_recovery_resumes_from_previous_result(j: Journal) -> None:
@@ -215,7 +227,7 @@ def test_operations_appended_during_recovery_are_deferred(j: Journal, count: int
         append(j, "more")
         return "proof"
 
-    settled = j.recover(intents=lambda c: [effect("k", run)] if c.data == 0 else [])
+    settled = j.recover(0, intents=lambda c: [effect("k", run)] if c.data == 0 else [])
 
     assert (int(settled), settled.ran) == (head, 1)
     assert j.recover(settled, intents=lambda c: []) > head
@@ -359,7 +371,7 @@ def test_duplicate_key_in_operation_runs_once(j: Journal) -> None:
 def test_duplicate_key_with_another_guarantee_runs_once(j: Journal) -> None:
     append(j, "a")
 
-    settled = j.recover(intents=lambda c: [effect("k", request=1), Intent("k", unused(), request=1)])
+    settled = j.recover(0, intents=lambda c: [effect("k", request=1), Intent("k", unused(), request=1)])
 
     assert (settled, settled.ran, settled.stopped) == (1, 1, None)
 
@@ -367,7 +379,7 @@ def test_duplicate_key_with_another_guarantee_runs_once(j: Journal) -> None:
 def test_conflicting_duplicate_key_stops_recovery(j: Journal) -> None:
     append(j, "a")
 
-    settled = j.recover(intents=lambda c: [effect("k", request=1), effect("k", request=2)])
+    settled = j.recover(0, intents=lambda c: [effect("k", request=1), effect("k", request=2)])
 
     assert settled.stopped is not None
     assert (int(settled), settled.ran, settled.stopped.reason) == (0, 1, "conflict")
@@ -377,7 +389,7 @@ def test_intent_list_is_validated_before_first_run(j: Journal) -> None:
     append(j, "a")
 
     with pytest.raises(ValueError, match="key"):
-        j.recover(intents=lambda c: [effect("k", unused()), effect("")])
+        j.recover(0, intents=lambda c: [effect("k", unused()), effect("")])
 
     assert j.head() == 1
 
@@ -1064,7 +1076,7 @@ def test_generator_resumes_only_after_yielded_intent_runs(j: Journal) -> None:
         for source in committed.data:
             yield Intent(("mail", source), run=lambda: send(source), reconcile=lambda: None)  # noqa: B023 - late binding is under test
 
-    j.recover(intents=intents)
+    j.recover(0, intents=intents)
 
     assert sent == ["ann", "bob"]
     records = [j.get_effect(("mail", source)) for source in ("ann", "bob")]

@@ -23,7 +23,7 @@ def stop(settled: Settled) -> Any:
 def test_nothing_ships_after_an_uncertain_charge(j: Journal) -> None:
     plan = [Intent("charge", Stub(Boom()), reconcile=Stub(None)), Intent("ship", unused())]
 
-    stops = [stop(j.recover(intents=lambda _: plan)) for _ in range(3)]
+    stops = [stop(j.recover(0, intents=lambda _: plan)) for _ in range(3)]
 
     assert stops == [("unresolved", "charge"), ("uncertain", "charge"), ("uncertain", "charge")]
     assert j.get_effect("ship") is None
@@ -39,11 +39,11 @@ def test_orphaned_effect_stops_recovery(
     if link == "effect_key":
         leave_open(j, key)
     else:
-        j.recover(intents=lambda _: [Intent(key, Stub(Boom()), reconcile=unused() if link == "open" else None)])
+        j.recover(0, intents=lambda _: [Intent(key, Stub(Boom()), reconcile=unused() if link == "open" else None)])
 
-    assert stop(j.recover(intents=lambda _: container(renamed))) == ("orphaned", key)
+    assert stop(j.recover(0, intents=lambda _: container(renamed))) == ("orphaned", key)
     assert j.get_effect("payment") is None
-    assert j.recover(intents=lambda _: container(renamed), on_orphaned="ignore") == 1
+    assert j.recover(0, intents=lambda _: container(renamed), on_orphaned="ignore") == 1
 
 
 @pytest.mark.parametrize("later_events", [0, 100])
@@ -64,7 +64,7 @@ def test_orphan_is_found_among_many_unfinished_effects(j: Journal, link: str, la
 def test_iterator_continues_after_its_unfinished_effect(j: Journal) -> None:
     plan = [Intent("charge", Stub(Boom()), reconcile=Stub("id")), Intent("ship", Stub("id"))]
 
-    assert [j.recover(intents=lambda _: iter(plan)) for _ in range(2)] == [0, 1]
+    assert [j.recover(0, intents=lambda _: iter(plan)) for _ in range(2)] == [0, 1]
 
 
 def test_effect_that_did_not_happen_or_is_running_is_not_orphaned(j: Journal, order: Committed) -> None:
@@ -73,7 +73,7 @@ def test_effect_that_did_not_happen_or_is_running_is_not_orphaned(j: Journal, or
     running = BackgroundCall(lambda: j.effect(order.effect_key("running"), run=run))
     run.wait_until_entered()
 
-    settled = j.recover(intents=lambda _: [])
+    settled = j.recover(0, intents=lambda _: [])
     run.open()
     running.result()
 
@@ -85,7 +85,7 @@ def test_policy_is_asked_after_the_previous_outcome(j: Journal) -> None:
     run = Stub("id")
 
     settled = j.recover(
-        intents=lambda c: [Intent(c.op_id, run)], on_unresolved=lambda *_: "skip" if run.count else "retry"
+        0, intents=lambda c: [Intent(c.op_id, run)], on_unresolved=lambda *_: "skip" if run.count else "retry"
     )
 
     assert (run.count, stop(settled)) == (1, ("skipped", "order-8"))
@@ -99,7 +99,7 @@ def failing_generator(_: object) -> Iterator[Intent]:
 @pytest.mark.parametrize("intents", [lambda _: dict[str, Any]()["email"], failing_generator])
 def test_exception_from_intents_names_its_operation(j: Journal, intents: Any) -> None:
     with pytest.raises(KeyError, match="'order-7' in stream 'orders'"):
-        j.recover(intents=intents)
+        j.recover(0, intents=intents)
 
 
 def test_commit_is_shared_across_a_settled_effect(j: Journal) -> None:
@@ -108,7 +108,7 @@ def test_commit_is_shared_across_a_settled_effect(j: Journal) -> None:
     before = j.store.stats().commits
 
     settled = j.recover(
-        intents=lambda _: [Intent(key, Stub("id"), reconcile=unused()) for key in ("charge", "mail", "ship")]
+        0, intents=lambda _: [Intent(key, Stub("id"), reconcile=unused()) for key in ("charge", "mail", "ship")]
     )
 
     assert (settled.ran, j.store.stats().commits - before) == (2, 3)
@@ -119,7 +119,7 @@ def test_cleared_effect_runs_again_after_an_effect_of_the_same_operation(j: Jour
     j.run_effect("mail", lambda: "first")
     j.clear_effect("mail", reason="it came back")
 
-    settled = j.recover(intents=lambda _: [Intent("charge", lambda: "paid"), Intent("mail", lambda: "second")])
+    settled = j.recover(0, intents=lambda _: [Intent("charge", lambda: "paid"), Intent("mail", lambda: "second")])
 
     assert (settled.stopped, settled.ran) == (None, 2)
     assert j.run_effect("mail", lambda: "third") == "second"

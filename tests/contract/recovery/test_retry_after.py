@@ -50,7 +50,7 @@ def test_recover_reports_the_end_of_the_delay(open_journal: Open, idempotent: An
     j = open_journal(clock=lambda: START)
     j.append("orders", 1, op_id="1")
 
-    stop = j.recover(intents=Mailer(30, idempotent=idempotent).intents).stopped
+    stop = j.recover(0, intents=Mailer(30, idempotent=idempotent).intents).stopped
 
     assert stop is not None
     assert (stop.reason, stop.retry_at) == ("failed", START_TIME + timedelta(seconds=30))
@@ -75,9 +75,9 @@ def test_recover_reports_the_delay_of_a_lookup(open_journal: Open) -> None:
         raise RetryAfter(30)
 
     intent = Intent("mail", raising(Boom()), reconcile=find)
-    j.recover(intents=lambda _: [intent])
+    j.recover(0, intents=lambda _: [intent])
 
-    stop = j.recover(intents=lambda _: [intent]).stopped
+    stop = j.recover(0, intents=lambda _: [intent]).stopped
 
     assert stop is not None
     assert (stop.reason, stop.retry_at) == ("unresolved", START_TIME + timedelta(seconds=30))

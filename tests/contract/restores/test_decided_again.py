@@ -31,7 +31,7 @@ def work(shop: Shop, carrier: Stub, **options: Any) -> str | None:
         Intent("mail", run=shop.send, idempotent="forever"),
     ]
     shop.j.append("order-7", Placed(), op_id="7")
-    stop = shop.j.recover(intents=lambda _: intents, stream="order-7").stopped
+    stop = shop.j.recover(0, intents=lambda _: intents, stream="order-7").stopped
     return stop.reason if stop else None
 
 

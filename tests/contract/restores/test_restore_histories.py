@@ -392,7 +392,7 @@ def test_logged_doubt_about_a_found_result_does_not_close_the_idempotency_window
 def test_call_with_changed_arguments_is_stopped_again_after_the_next_restore(shop: Shop, is_allowed: bool) -> None:
     def pay(reference: str) -> str:
         intent = Intent("k", run=lambda: shop.send(reference), request=reference, idempotent="forever")
-        return str(shop.j.recover(intents=lambda _: [intent]).stopped)
+        return str(shop.j.recover(0, intents=lambda _: [intent]).stopped)
 
     shop.lose(lambda: pay("first"))
     shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")

@@ -98,9 +98,9 @@ def test_event_stops_if_a_step_gives_a_logged_effect_another_request(shop: Shop)
         reference = shop.j.step("reference", lambda: uuid.uuid4().hex)
         return [Intent("pay", run=partial(shop.send, reference), request=reference, idempotent="forever")]
 
-    shop.lose(lambda: shop.j.recover(intents=checkout))
+    shop.lose(lambda: shop.j.recover(0, intents=checkout))
     shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
-    assert "(conflict)" in str(shop.j.recover(intents=checkout).stopped)
+    assert "(conflict)" in str(shop.j.recover(0, intents=checkout).stopped)
     assert len(shop.sent) == 1
 
 
@@ -108,12 +108,12 @@ def test_event_stops_if_a_step_gives_a_logged_effect_another_request(shop: Shop)
 def test_found_result_of_an_old_event_is_accepted_only_without_logs(shop: Shop, has_logs: bool, phase: str) -> None:
     intents = [Intent("k", run=shop.send, reconcile=lambda: "earlier mail")]
     shop.lose(lambda: shop.j.effect("earlier", run=shop.send))
-    shop.j.recover(intents=lambda _: intents)
+    shop.j.recover(0, intents=lambda _: intents)
     assert list(shop.j.effects()) == []
     shop.j.admin.confirm_restored(
         logs=shop.logs if has_logs else (), without_logs=not has_logs, actor="ann", reason="restored"
     )
-    shop.j.recover(intents=lambda _: intents)
+    shop.j.recover(0, intents=lambda _: intents)
     assert (shop.sent, [record.phase for record in shop.j.effects()]) == (["mail"], [phase])
 
 
@@ -294,7 +294,7 @@ def test_logged_refusal_does_not_release_a_call_with_other_arguments(shop: Shop)
     provider = mock.Mock(side_effect=[NotPerformed("no"), "paid", "paid again"])
 
     def pay(reference: str) -> journal.Settled:
-        return shop.j.recover(intents=lambda _: [Intent("k", run=provider, request=reference, idempotent="forever")])
+        return shop.j.recover(0, intents=lambda _: [Intent("k", run=provider, request=reference, idempotent="forever")])
 
     shop.lose(lambda: pay("first"))
     shop.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")

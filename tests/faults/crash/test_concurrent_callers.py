@@ -153,7 +153,7 @@ CHILD_CALLS: dict[str, Callable[[journal.Journal], object]] = {
     "effect": lambda j: j.effect("key", run=lambda: "child", reconcile=unexpected_reconcile),
     "run_effect": lambda j: j.run_effect("key", lambda: "child"),
     "step": lambda j: j.step("key", lambda: "child"),
-    "recover": lambda j: j.recover(intents=lambda committed: []),
+    "recover": lambda j: j.recover(0, intents=lambda committed: []),
 }
 
 

@@ -62,7 +62,7 @@ def test_killed_import_is_completed_and_exports_its_input(
         assert j.store.import_events(rows) == len(rows) - stored
         with j.consumer("replies", intents=intents, start="beginning", concurrency=2):
             j.wait_for_cursor("replies", j.head())
-        j.recover(intents=intents)
+        j.recover(0, intents=intents)
         assert list(j.effects()) == []
         assert list(j.store.verify()) == []
         exported = [json.loads(json.dumps(vars(event))) for event in j.read()]

@@ -179,11 +179,11 @@ def test_silent_owner_reports_that_it_never_ran_its_uncertain_effect(
     silent, other = open_journal(proxy.url, wait_timeout=0), open_journal()
     other.append("users", "registered", op_id="ann")
     stall = proxy.stall = Stall("reply", 0)
-    call = BackgroundCall(lambda: silent.recover(intents=mails))
+    call = BackgroundCall(lambda: silent.recover(0, intents=mails))
     wait_for(stall.reached)
     with proxy.refusing():
         sql(cluster.url, "UPDATE header SET silent_after = '0'")
-        stopped = other.recover(intents=mails).stopped
+        stopped = other.recover(0, intents=mails).stopped
         stall.released.set()
         call.join()
     assert stopped is not None
@@ -193,5 +193,5 @@ def test_silent_owner_reports_that_it_never_ran_its_uncertain_effect(
     silent.close()
     assert (other.store.history("mail")[-1].reason, provider.received()) == ("failed", [])
     other.admin.resolve("mail", NotPerformed("never started"), actor="eve", reason="reported by its owner")
-    assert other.recover(intents=mails).stopped is None
+    assert other.recover(0, intents=mails).stopped is None
     assert provider.requests("ann") == 1

@@ -139,7 +139,7 @@ def test_any_text_passes_and_is_not_taken_for_a_line(
         op_id, actor, error = (text.replace("<ID>", j.journal_id) for text in texts)
         for each in (j, other):
             each.append("orders", 1, op_id=op_id, actor=actor)
-            each.recover(intents=lambda _: [journal.Intent(("mail", op_id), run=send, reconcile=not_found)])
+            each.recover(0, intents=lambda _: [journal.Intent(("mail", op_id), run=send, reconcile=not_found)])
 
     assert_intact(directory, lines_of(file))
 
@@ -217,7 +217,7 @@ def lose_mail(directory: Path, shape: str) -> list[str]:
     file = io.StringIO()
     with journal.open(directory / "journal", logger=LOGGERS[shape](file)) as j:
         j.store.backup(directory / "backup")
-        j.recover(intents=lambda _: [])  # Its line has no position.
+        j.recover(0, intents=lambda _: [])  # Its line has no position.
         j.effect(KEY, run=lambda: "sent")
     return lines_of(file)
 

@@ -305,7 +305,7 @@ def test_printed_command_resolves_a_result_that_cannot_be_stored(receipts: Recei
 
     receipts.order("ann")
     with journal.open(receipts.location) as j:
-        settled = j.recover(intents=fees)
+        settled = j.recover(0, intents=fees)
         if has_cursor:
             j.save_cursor("fees", settled)
 
@@ -314,7 +314,7 @@ def test_printed_command_resolves_a_result_that_cannot_be_stored(receipts: Recei
     assert "checks the effect again" not in output
     assert ("Consumer 'fees' is stuck" in output) == has_cursor
     with journal.open(receipts.location) as j:
-        assert (j.recover(intents=fees).stopped, charge.count) == (None, 1)
+        assert (j.recover(0, intents=fees).stopped, charge.count) == (None, 1)
 
 
 def test_consumer_is_shown_as_resolved_once_its_rejected_result_is_replaced(tmp_path: Path) -> None:

@@ -133,7 +133,7 @@ def test_recover_retries_under_one_key_until_the_request_succeeds(j: Journal, se
     server.script = [429, "close after the body", 503]
     j.append("orders", "placed", op_id="7")
     for _ in range(5):
-        j.recover(intents=lambda _: [Intent("ship", ship, idempotent="forever")])
+        j.recover(0, intents=lambda _: [Intent("ship", ship, idempotent="forever")])
 
     assert server.keys == [j.result("ship")] * 4
     assert "Idempotency-Key" not in request.headers

@@ -67,7 +67,7 @@ def checkout(j: Journal, charge: Charge, lookup: Callable[[], object] | None = N
     )
     stopped = None
     for _ in range(passes):
-        stopped = j.recover(intents=lambda _: [intent]).stopped
+        stopped = j.recover(0, intents=lambda _: [intent]).stopped
     if stopped:
         return f"stopped: {stopped.reason}"
     (record,) = j.effects()
@@ -232,10 +232,10 @@ def test_refusal_after_a_crash_is_retried(tmp_path: Path, server: Server, charge
     with journal.open(tmp_path / "journal") as j:
         j.append("orders", 1, op_id="a")
         with pytest.raises(Crash):
-            j.recover(intents=partial(charge_and_ship, charge_and_crash))
+            j.recover(0, intents=partial(charge_and_ship, charge_and_crash))
     with journal.open(tmp_path / "journal") as j:
-        assert j.recover(intents=partial(charge_and_ship, charge)).stopped
-        assert j.recover(intents=partial(charge_and_ship, charge)).ran == 2
+        assert j.recover(0, intents=partial(charge_and_ship, charge)).stopped
+        assert j.recover(0, intents=partial(charge_and_ship, charge)).ran == 2
 
 
 @pytest.mark.parametrize("lost, refusal", [([200], 404), ([200], 402), ([502, 404], 404)])
@@ -249,7 +249,7 @@ def test_refusal_after_a_lost_attempt_is_retried(
 ) -> None:
     def recover_twice() -> None:
         for _ in range(2):
-            shop.j.recover(intents=lambda _: [Intent("charge", charge, idempotent=DAY, permanent=http.Rejected)])
+            shop.j.recover(0, intents=lambda _: [Intent("charge", charge, idempotent=DAY, permanent=http.Rejected)])
 
     server.script += [*lost, refusal, 200]
     with ExitStack() as stack:
@@ -268,7 +268,7 @@ def test_recover_stays_at_a_refused_effect_until_it_is_resolved(
     server.script += [502, 404]
     j.append("orders", 1, op_id="a")
     intents = partial(charge_and_ship, charge)
-    recover = partial(j.recover, intents=intents, on_uncertain="continue", on_unresolved=on_unresolved)
+    recover = partial(j.recover, 0, intents=intents, on_uncertain="continue", on_unresolved=on_unresolved)
     for pause, reason in [(0, "failed"), (0, "failed"), (DAY, "uncertain"), (0, "uncertain")]:
         clock.advance(pause)
         stopped = recover().stopped
@@ -320,7 +320,7 @@ def test_new_work_in_a_restored_journal_can_fail_permanently_after_a_refusal(
         intent = Intent("charge", charge, idempotent="forever", permanent=http.Rejected)
 
         for reason in ("run-failed", "refused", "permanent"):
-            shop.j.recover(intents=lambda _: [intent], stream="new")
+            shop.j.recover(0, intents=lambda _: [intent], stream="new")
             assert [record.reason for record in shop.j.effects()] == [reason]
 
 

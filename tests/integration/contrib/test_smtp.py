@@ -340,10 +340,10 @@ def receipts(server: Server, event: Committed) -> list[Intent]:
 def test_events_wait_until_the_login_works(j: Journal, server: Server) -> None:
     j.append_all("orders", [(str(order), order) for order in range(20)])
     server.requires_login = True
-    assert j.recover(intents=partial(receipts, server)).stopped
+    assert j.recover(0, intents=partial(receipts, server)).stopped
 
     server.requires_login = False
-    j.recover(intents=partial(receipts, server))
+    j.recover(0, intents=partial(receipts, server))
     assert [int(message["Subject"]) for message in server.messages()] == list(range(20))
 
 
@@ -351,7 +351,7 @@ def test_refused_content_holds_up_no_other_event(j: Journal, server: Server) -> 
     j.append_all("orders", [(str(order), order) for order in range(3)])
     server.faults = {FINAL: "552 too large"}
 
-    assert j.recover(intents=partial(receipts, server)).failed_permanently == 1
+    assert j.recover(0, intents=partial(receipts, server)).failed_permanently == 1
     assert [int(message["Subject"]) for message in server.messages()] == [1, 2]
 
 
@@ -488,10 +488,10 @@ def test_rejected_retry_of_a_delivered_mail_is_not_permanent(j: Journal, server:
     send = partial(smtp.send, server.connect, new_message())
     receipt = Intent("mail", send, idempotent="forever", permanent=REFUSALS)
     server.faults[FINAL] = "disconnect"
-    j.recover(intents=lambda _: [receipt])
+    j.recover(0, intents=lambda _: [receipt])
 
     server.faults[step] = "552 mailbox full"
-    settled = j.recover(intents=lambda _: [receipt])
+    settled = j.recover(0, intents=lambda _: [receipt])
 
     assert settled.stopped
     assert (settled.failed_permanently, len(server.envelopes)) == (0, 1)

@@ -93,7 +93,7 @@ def test_recover_stops_at_a_lost_charge_whose_customer_has_left(
         ]
 
     def recover() -> str | None:
-        stopped = j.recover(intents=intents).stopped
+        stopped = j.recover(0, intents=intents).stopped
         return stopped.reason if stopped else None
 
     with journal.open(new_journal_location(), clock=clock) as j:

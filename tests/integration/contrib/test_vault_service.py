@@ -157,7 +157,7 @@ def test_restored_backup_cannot_reveal_a_shredded_subject(service: Service, tmp_
 
     with journal.open(tmp_path / "restored", events=Registered) as j:
         j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
-        assert j.recover(intents=service.invitations).failed_permanently == 1
+        assert j.recover(0, intents=service.invitations).failed_permanently == 1
         assert [record.key for record in j.effects(phase="accepted")] == [("invite", "bob")]
         [event] = j.read("user-ann")
     with pytest.raises(ShreddedError):
@@ -265,7 +265,7 @@ def test_async_service_uses_the_vault_in_threads(service: Service) -> None:
             api.state.journal = j
             requests = [client.post("/users/ann", params={"address": MARKER}) for _ in range(8)]
             responses = await asyncio.gather(*requests)
-            return responses, await j.recover(intents=greetings)
+            return responses, await j.recover(0, intents=greetings)
 
     responses, settled = asyncio.run(main())
 
@@ -285,7 +285,7 @@ def test_text_revealed_under_recover_is_masked(tmp_path: Path, caplog: pytest.Lo
 
     with journal.open(tmp_path / "journal") as j:
         j.append("users", "ann", op_id="1")
-        j.recover(intents=lambda event: [journal.Intent(event.effect_key("mail"), run=mail, idempotent="forever")])
+        j.recover(0, intents=lambda event: [journal.Intent(event.effect_key("mail"), run=mail, idempotent="forever")])
 
     written = caplog.text + (tmp_path / "journal/data.mdb").read_bytes().decode("latin-1")
     assert "no mailbox ***" in written

@@ -377,7 +377,7 @@ def test_event_costs_a_live_consumer_three_round_trips(
     ):
         with pytest.raises(SystemExit):
             run_consumer(j, "receipts", intents=receipt, stream=stream)
-        assert j.recover(intents=receipt).reused == 3
+        assert j.recover(0, intents=receipt).reused == 3
 
     assert trips[1:] == [3, 3, 3]
 

@@ -65,11 +65,11 @@ def paste_first_command(output: str, answers: str = "") -> str:
 def test_own_cursor_held_for_a_week_is_stuck_until_it_is_moved(tmp_path: Path) -> None:
     with journal.open(tmp_path, clock=lambda: time.time_ns() - WEEK_SECONDS * 10**9) as j:
         j.append("orders", {}, op_id=HOSTILE)
-        j.save_cursor("receipts", j.recover(intents=bouncing_mail))
+        j.save_cursor("receipts", j.recover(0, intents=bouncing_mail))
         assert not only_cursor(j).is_stuck
 
     with journal.open(tmp_path) as j:
-        j.save_cursor("receipts", j.recover(intents=bouncing_mail))
+        j.save_cursor("receipts", j.recover(0, intents=bouncing_mail))
         assert metric(j, "journal_cursor_lag_seconds", cursor="receipts") >= WEEK_SECONDS
     result = run("status", tmp_path)
     assert result.exit_code == 1
@@ -99,7 +99,7 @@ def test_status_prints_the_command_that_moves_an_own_cursor_past_its_event(tmp_p
 
     with journal.open(tmp_path, clock=lambda: time.time_ns() - WEEK_SECONDS * 10**9) as j:
         j.append_all("orders", [("bad", {}), ("good", {})])
-        j.save_cursor("orders", j.recover(intents=intents))
+        j.save_cursor("orders", j.recover(0, intents=intents))
     assert "journal cursor --to 1" in run("park", tmp_path, "orders", "1", "--reason", "blocked").output
 
     (command,) = [line for line in run("status", tmp_path).stdout.splitlines() if "journal cursor" in line]

@@ -55,7 +55,7 @@ class Site:
 
         with journal.open(self.path, **self.options) as j:
             j.append("orders", 1, op_id="a")
-            assert MARKER not in str(j.recover(intents=intents).stopped)
+            assert MARKER not in str(j.recover(0, intents=intents).stopped)
             with j.consumer("work", intents=intents, start="beginning", retry=ONCE):
                 wait_until(lambda: "consumer_stuck" in self._caplog.text)
 

@@ -62,7 +62,7 @@ def test_event_that_validate_refuses_is_not_admitted_by_another_handle(
 
     with open_service(validate=refuse), journal.open(postgres_url) as script:
         enqueue(script, postgres_server, 1)
-        script.recover(intents=lambda _: [])
+        script.recover(0, intents=lambda _: [])
         assert list(script.read()) == []
 
 
@@ -74,7 +74,7 @@ def test_reader_leaves_events_to_the_service(
     done = [0]
     read: Any = {
         "follow": lambda j: next(j.follow(after=0)) if api == "sync" else anext(j.follow(after=0)),
-        "recover": lambda j: j.recover(intents=lambda _: []),
+        "recover": lambda j: j.recover(0, intents=lambda _: []),
         "consumer": lambda j: j.consumer("c", intents=lambda _: [], start="beginning"),
         "projection": lambda j: j.projection(
             "c", apply=lambda page: done.append(page[-1].position), checkpoint=lambda: done[-1]
@@ -107,7 +107,7 @@ def test_reader_leaves_events_to_the_service(
         assert reader.admin.status().unchecked == 3
         enqueue(reader, postgres_server, 3)
     with open_service(authorize=no_debt) as service:
-        service.recover(intents=lambda _: [])
+        service.recover(0, intents=lambda _: [])
         assert [each.data for each in service.read()] == [0, 1, 2, 3]
         assert [(each.data, each.metadata) for each in service.admin.outbox() if each.reason] == [(-9, {"via": "web"})]
 
@@ -133,7 +133,7 @@ def test_removed_check_needs_an_operator_until_it_is_replaced(
         pass
     with journal.open(postgres_url, clock=lambda: now, **checks) as j:
         enqueue(j, postgres_server, -1)
-        assert j.recover(intents=lambda _: []) == 0
+        assert j.recover(0, intents=lambda _: []) == 0
         assert not j.admin.status().needs_operator
         now += 300 * 10**9
         status = j.admin.status()
@@ -156,7 +156,7 @@ def test_entry_that_has_just_been_admitted_is_not_held(postgres_url: str, postgr
         enqueue(reader, postgres_server, 1)
         races.before_commit(reader, reader.drain)
 
-        reader.recover(intents=lambda _: [])
+        reader.recover(0, intents=lambda _: [])
 
         assert list(reader.admin.outbox()) == []
 
@@ -171,7 +171,7 @@ def test_entry_is_not_held_for_a_check_that_has_just_been_removed(
         enqueue(reader, postgres_server, 1)
         races.before_commit(reader, lambda: operator.drain(replace_checks=True))
 
-        reader.recover(intents=lambda _: [])
+        reader.recover(0, intents=lambda _: [])
 
         assert [event.data for event in reader.read()] == [1]
 
@@ -181,7 +181,7 @@ def test_stream_is_not_erased_while_one_of_its_entries_is_held(postgres_url: str
     with journal.open(postgres_url) as reader:
         reader.append("ann", 0, op_id="0")
         enqueue(reader, postgres_server, 1)
-        reader.recover(intents=lambda _: [])
+        reader.recover(0, intents=lambda _: [])
 
         with pytest.raises(journal.errors.InvalidCompactionError, match="waits in the outbox"):
             reader.admin.erase_stream("ann", actor="eve", reason="asked")

@@ -58,6 +58,7 @@ EDITS: dict[str, list[Edit]] = {
         Edit("consumers.py", "j.project, ", "serve, j.projection, "),
         Edit("skips.py", "def consume(", _SERVE),
         Edit("skips.py", "j.consume, args=[", "serve, args=[j.consumer, "),
+        Edit("unfinished.py", "j.recover(intents=", "j.recover(0, intents="),
         Edit("*.py", "j.record(", "j.get_effect("),
         Edit("*.py", ".skip_event(", ".park_event("),
         Edit("*.py", ".skipped", ".parked"),

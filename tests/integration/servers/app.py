@@ -25,7 +25,7 @@ async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     # The client must outlive the journal, which waits for running effects when it closes.
     async with httpx.AsyncClient(base_url=payments.PROVIDER, timeout=None, verify=False) as provider:
         async with journal.open_async(payments.JOURNAL, events=Payment, wait_timeout=payments.WAIT_TIMEOUT) as a:
-            payments.record_recovery(await a.recover(intents=intents))
+            payments.record_recovery(await a.recover(0, intents=intents))
             yield
             record_event("closing")
         record_event("closed")

@@ -16,7 +16,7 @@ def post_fork(server: Any, worker: Any) -> None:
     from tests.integration.servers import wsgi
 
     if wsgi.OPENED == "in post_fork":
-        payments.record_recovery(wsgi.handle().recover(intents=payments.intents))
+        payments.record_recovery(wsgi.handle().recover(0, intents=payments.intents))
     payments.record_event("forked")
 
 

@@ -41,7 +41,7 @@ def charge_service(path: str, provider: FakeProvider, reconcile: Callable[[], An
 
     with journal.open(path, grace=0) as j:
         j.append("orders", {"total": 300}, op_id="7")
-        j.recover(intents=intents, on_uncertain="continue")
+        j.recover(0, intents=intents, on_uncertain="continue")
 
 
 def test_correct_reconcile_never_duplicates_or_loses() -> None:
@@ -342,7 +342,7 @@ def recover_two(path: str, run: Callable[[str], Any], reconcile: Callable[[], An
 
     with journal.open(path) as j:
         j.append_all("mail", [(key, {}) for key in "ab"])
-        j.recover(intents=intents, on_uncertain="continue")
+        j.recover(0, intents=intents, on_uncertain="continue")
 
 
 def deliver_then_time_out(provider: FakeProvider, key: str) -> Any:

@@ -111,6 +111,7 @@ def renamed_fields(
 
 def arguments_of_journal(j: Journal) -> None:
     j.recover("mail", intents=intents, timeout=2)
+    j.recover(intents=intents)  # type: ignore[call-arg]
     j.recover("mail", intents=intents, limit=100)  # type: ignore[call-arg]
     j.recover("mail", intents=intents, progress=print)  # type: ignore[call-arg]
 
@@ -121,6 +122,7 @@ def arguments_of_journal(j: Journal) -> None:
 
 async def arguments_of_async_journal(j: AsyncJournal) -> None:
     await j.recover("mail", intents=intents, timeout=2)
+    await j.recover(intents=intents)  # type: ignore[call-arg]
     await j.recover("mail", intents=intents, limit=100)  # type: ignore[call-arg]
     await j.recover("mail", intents=intents, progress=print)  # type: ignore[call-arg]
 

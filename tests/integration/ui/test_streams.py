@@ -98,7 +98,7 @@ def test_operator_resolves_the_effect_that_blocks_a_consumer_and_its_lag_falls(p
 def test_hostile_names_are_inert_and_their_links_work_on_a_phone(page: Page, j: Journal) -> None:
     name = f"../\x00\n{HOSTILE}"
     j.append(name, {name: name}, op_id=name, actor=name)
-    j.save_cursor(name, j.recover(intents=lambda _: [Intent(name, run=time_out)]))
+    j.save_cursor(name, j.recover(0, intents=lambda _: [Intent(name, run=time_out)]))
     page.set_viewport_size({"width": 360, "height": 700})
     with mounted(j) as client:
         urls = [f"{client.base_url}{path}" for path in ("", "consumers", f"streams?{httpx.QueryParams(prefix=name)}")]
@@ -121,7 +121,7 @@ def test_overview_shows_a_delayed_consumer_with_its_lag(j: Journal) -> None:
 
     j.save_cursor("abandoned", 0)
     j.append("orders", 1, op_id="7")
-    j.recover(intents=lambda _: [Intent("mail", run=decline)])
+    j.recover(0, intents=lambda _: [Intent("mail", run=decline)])
     with mounted(j) as client:
         text = re.sub(r"(?s)<(style|script|footer).*?</\1>", "", client.get("").text)
     assert re.search(r"(?s)delayed.*abandoned.*Lag \d", text)
@@ -145,7 +145,7 @@ def test_event_shows_only_its_own_effects(j: Journal) -> None:
     j.run_effect(first.effect_key("mail-first"), lambda: None)
     for number in range(11):
         j.run_effect(second.effect_key("mail-second", number), lambda: None)
-    j.recover(intents=lambda _: [Intent("mail-custom", run=time_out)])
+    j.recover(0, intents=lambda _: [Intent("mail-custom", run=time_out)])
     with mounted(j) as client:
         pattern = r"<bdi>[^<]*mail-(\w+)"
         assert find_on_pages(client, "stream?name=orders&id=1", pattern) == [["first", "custom"]]
@@ -293,7 +293,7 @@ def test_pages_show_an_event_by_its_type_and_fields(page: Page, tmp_path: Path) 
 
 def test_pages_advise_resolving_a_result_that_cannot_be_stored(j: Journal) -> None:
     j.append("orders", 1, op_id="1")
-    j.save_cursor("fees", j.recover(intents=lambda _: [Intent("fee", run=object, idempotent="forever")]))
+    j.save_cursor("fees", j.recover(0, intents=lambda _: [Intent("fee", run=object, idempotent="forever")]))
 
     with mounted(j, allow_writes=True) as client:
         consumer = client.get("consumer", params={"name": "fees"}).raise_for_status().text

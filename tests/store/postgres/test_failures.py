@@ -72,7 +72,7 @@ def test_withdrawal_is_recorded_late_if_another_host_has_settled_the_intent(post
 
         async with journal.open_async(postgres_url) as a:
             await a.append("orders", 1, op_id="1")
-            recovery = asyncio.create_task(a.recover(intents=lambda _: [Intent("a", run), Intent("b", unused())]))
+            recovery = asyncio.create_task(a.recover(0, intents=lambda _: [Intent("a", run), Intent("b", unused())]))
             await asyncio.wait([recovery])
 
     with journal.open(postgres_url) as other:

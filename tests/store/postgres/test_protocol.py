@@ -55,7 +55,7 @@ def test_round_trips(open_journal: Open, network: Network) -> None:
     j, trips = open_journal(), network.round_trips
 
     def recover() -> None:
-        assert j.recover(stream="s", intents=lambda c: [Intent(c.effect_key("a"), lambda: 1)]).stopped is None
+        assert j.recover(0, stream="s", intents=lambda c: [Intent(c.effect_key("a"), lambda: 1)]).stopped is None
 
     assert trips(lambda: accept(j, "k")) == 2
     assert trips(lambda: accept(j, "k")) == 1
@@ -280,10 +280,10 @@ def test_recover_raises_during_an_outage_and_then_continues(open_journal: Open, 
     ]
 
     with pytest.raises(JournalUnavailableError):
-        j.recover(intents=lambda _: intents)
+        j.recover(0, intents=lambda _: intents)
     network.faults = []
 
-    assert j.recover(intents=lambda _: intents).ran == 1
+    assert j.recover(0, intents=lambda _: intents).ran == 1
     assert (phases(j, "a"), phases(j, "b")) == (["intent", "accepted"], ["intent", "failed", "intent", "accepted"])
 
 

@@ -120,7 +120,7 @@ class Shop:
     def _recover(self) -> str | None:
         order = self._world.order
         event = self._journal.append(order, "placed", op_id="placed")
-        settled = self._journal.recover(intents=self._intents, stream=order)
+        settled = self._journal.recover(0, intents=self._intents, stream=order)
         if settled.stopped:
             record = self._journal.get_effect(event.effect_key("charge"))
             return "uncertain" if record and record.phase == "uncertain" else None

@@ -77,10 +77,12 @@ class Service:
             if error.stream != order.stream:  # The client of a held stream retries later.
                 raise
 
-    def recover(self, stream: str, **options: Any) -> None:
+    def recover(self, stream: str, cursor: int | str = 0, **options: Any) -> None:
         """Run the effects of a stream of queued orders, up to its end or to one that waits for the restore."""
         while True:  # The provider fails only once for each planted fault.
-            stop = self.j.recover(intents=self._intents, stream=stream, on_uncertain="continue", **options).stopped
+            stop = self.j.recover(
+                cursor, intents=self._intents, stream=stream, on_uncertain="continue", **options
+            ).stopped
             if stop is None or waits_for_restore(stop) or self.is_unconfirmed():
                 return
 
@@ -124,7 +126,7 @@ class Service:
         while True:
             sequence = self.j.sequence(stream)
             try:
-                stop = self.j.recover(intents=self._fulfilment, stream=stream).stopped
+                stop = self.j.recover(0, intents=self._fulfilment, stream=stream).stopped
             except JournalBusyError as error:
                 if error.stream != stream:
                     raise
@@ -211,7 +213,7 @@ def serve(location: str, directory: Path, orders: list[Order], *, has_operator: 
             service.fulfil()
         if service.j.admin.status().held_streams:  # Waiting for the consumer could take until the release.
             if not has_workers:
-                service.recover("consume", from_cursor="orders", start="beginning")
+                service.recover("consume", cursor="orders", start="beginning")
         elif not is_unconfirmed:
             with contextlib.nullcontext() if has_workers else service.consumer():
                 service.wait_for_consumer()

@@ -156,7 +156,7 @@ class Shop:
         if self.kind.route == "consumer":
             self.j.recover("orders", intents=self._intents, stream="orders", start="beginning", on_uncertain="continue")
             return self._act_on_result()
-        stop = self.j.recover(intents=self._intents, stream="orders").stopped
+        stop = self.j.recover(0, intents=self._intents, stream="orders").stopped
         self.has_conflict = stop is not None and stop.reason == "conflict"
         return stop is None or self.has_conflict
 
