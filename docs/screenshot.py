@@ -69,13 +69,15 @@ def fill(j: journal.Journal, clock: ManualClock) -> None:
         yield journal.Intent(
             event.effect_key("charge"), partial(charge, order), idempotent=False, permanent=CardDeclinedError
         )
-        yield journal.Intent(event.effect_key("receipt"), partial(send_receipt, order), idempotent=False)
+        yield journal.Intent(
+            event.effect_key("receipt"), partial(send_receipt, order), idempotent=False, on_uncertain="continue"
+        )
 
     for number in range(1000, 1200):
         clock.advance(rng.expovariate(1 / 18))
         email = f"{rng.choice(('ana', 'ben', 'chiara', 'dev', 'emeka'))}@example.org"
         j.append(f"order-{number}", Placed(number, email, rng.randrange(900, 20_000, 50)), op_id="placed")
-        j.recover("fulfil", intents=fulfil, on_uncertain="continue")
+        j.recover("fulfil", intents=fulfil)
 
 
 @contextlib.contextmanager

@@ -26,8 +26,7 @@ from journal._log.metadata import IMPORTED
 from journal._timers.permission import record_hooks
 from journal.values import Committed
 from recovery import Settled
-from recovery.settler import ANSWERS
-from recovery.source import OnOrphaned, WalkOptions
+from recovery.source import OnOrphaned, OnUnresolved, WalkOptions
 from recovery.walker import walk
 
 
@@ -51,12 +50,10 @@ def prepare_options(ctx: requests.Context, options: WalkOptions[Committed]) -> W
     check_function(options.intents, "intents", ("committed",), ctx.is_async, may_yield=True)
     if inspect.isasyncgenfunction(options.intents) and not ctx.is_async:
         raise TypeError("intents is an async generator function. Pass a plain one, or use journal.open_async.")
-    for name, answers in ANSWERS.items():
-        policy = getattr(options, name)
-        if not isinstance(policy, str):
-            check_function(policy, name, ("intent", "record"), ctx.is_async)
-        elif policy not in answers:
-            raise ValueError(f"{name} must be one of {', '.join(answers)} or a function, not {policy!r}")
+    if not isinstance(options.on_unresolved, str):
+        check_function(options.on_unresolved, "on_unresolved", ("intent", "record"), ctx.is_async)
+    elif options.on_unresolved not in get_args(OnUnresolved):
+        raise ValueError(f"on_unresolved must be 'retry', 'skip' or a function, not {options.on_unresolved!r}")
     check_choice(options.on_orphaned, "on_orphaned", *get_args(OnOrphaned))
     ordered_by = options.ordered_by
     if is_coroutine_function(ordered_by):

@@ -319,7 +319,7 @@ def is_found_after_failure(entry: records.StoredEffectEvent) -> bool:
 
 
 def needs_operator(entry: records.StoredEffectEvent) -> bool:
-    """Return whether an effect is uncertain in a way that no `on_uncertain` may pass."""
+    """Return whether an effect is uncertain in a way that even `on_uncertain="continue"` doesn't pass."""
     return entry.gave_up is not None or _is_contradicted(entry)
 
 

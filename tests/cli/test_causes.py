@@ -33,11 +33,15 @@ def fail_events(j: journal.Journal, errors: dict[str, str], *, is_permanent: boo
     def intents(event: journal.Committed) -> list[journal.Intent]:
         send = partial(fail, event.data)
         permanent = OSError if is_permanent else ()
-        return [journal.Intent(event.effect_key("send"), run=send, idempotent=False, permanent=permanent)]
+        return [
+            journal.Intent(
+                event.effect_key("send"), run=send, idempotent=False, permanent=permanent, on_uncertain="continue"
+            )
+        ]
 
     j.append_all("orders", list(errors.items()))
     for _ in range(len(errors) + 1):
-        j.recover("sender", intents=intents, on_uncertain="continue")
+        j.recover("sender", intents=intents)
 
 
 @pytest.mark.slow

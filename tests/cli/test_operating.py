@@ -55,9 +55,11 @@ def test_plain_prefix_selects_tuple_keys_unless_a_string_key_has_it(invoices: In
 
 def test_effect_is_selected_by_its_event_unless_that_has_several(invoices: Invoices, command: Command) -> None:
     invoices.submit("a")
-    intents = [Intent(key, run=Stub(TimeoutError()), idempotent=False) for key in ("letter", "mail")]
+    intents = [
+        Intent(key, run=Stub(TimeoutError()), idempotent=False, on_uncertain="continue") for key in ("letter", "mail")
+    ]
     for _ in range(3):
-        invoices.j.recover("remind", intents=lambda _: intents, on_uncertain="continue")
+        invoices.j.recover("remind", intents=lambda _: intents)
 
     choices = command("resolve a --uncertain --reason r", 2).stderr.rpartition(": ")[2]
     assert shlex.split(choices) == ["letter", "mail"]

@@ -41,12 +41,19 @@ def run_printed(copy: str, option: str) -> str:
 @pytest.mark.usefixtures("live")
 def test_each_event_continues_with_its_own_found_result(copy: str) -> None:
     def mails(event: Committed) -> list[Intent]:
-        return [Intent(("mail", event.op_id), run=lambda: "sent again", reconcile=lambda: f"mail-{event.op_id}")]
+        return [
+            Intent(
+                ("mail", event.op_id),
+                run=lambda: "sent again",
+                reconcile=lambda: f"mail-{event.op_id}",
+                on_uncertain="continue",
+            )
+        ]
 
     with journal.open(copy) as j:
         j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
         j.append_all("orders", [(order, {}) for order in "xbc"])
-        j.recover("mails", intents=mails, start="beginning", on_uncertain="continue")
+        j.recover("mails", intents=mails, start="beginning")
     assert run("resolve", copy, '["mail","x"]', "--as-found", "--reason", "checked").exit_code == 0
     assert 'found "mail-b"' in run_printed(copy, "--dry-run")
     assert "resolved 2 effects" in run_printed(copy, "--as-found")

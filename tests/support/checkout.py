@@ -35,7 +35,7 @@ class Checkout:
         self.is_broken = False
 
     def recover(self, j: Journal) -> None:
-        j.recover("buy", intents=self._intents, on_uncertain="continue")
+        j.recover("buy", intents=self._intents)
 
     def assert_cleared(self) -> None:
         """Check that each card reached the provider once, except that of the order whose stock was released."""
@@ -61,6 +61,7 @@ class Checkout:
             run=partial(self._charge, order),
             idempotent=False,
             permanent=PermissionError,
+            on_uncertain=None if order == "released" else "continue",
             on_permanent_failure=release if order == "released" else None,
         )
         return [change_stock("reserve"), charge]

@@ -70,11 +70,12 @@ class Invoices:
             idempotent=False,
             not_performed=ConnectionError,
             permanent=PermissionError,
+            on_uncertain="continue",
         )
         return [charge]
 
     def recover(self) -> journal.Settled:
-        return self.j.recover("collect", intents=self.intents, start="beginning", on_uncertain="continue")
+        return self.j.recover("collect", intents=self.intents, start="beginning")
 
     def fail(self, *ids: str, failure: type[Exception] = TimeoutError, customer: str = "ann") -> None:
         """Submit invoices while the provider fails. By default, their charges become uncertain."""
@@ -145,7 +146,7 @@ class Outage:
         assert sorted(self.mails) == list(self.INVOICES)
 
     def _recover(self, j: Journal) -> None:
-        j.recover("remind", intents=self._intents, on_uncertain="continue")
+        j.recover("remind", intents=self._intents)
 
     def _intents(self, event: Committed) -> list[Intent]:
         from journal.contrib import http
@@ -153,7 +154,7 @@ class Outage:
         def mail() -> None:
             http.send(self._client, self._client.build_request("POST", f"/mails/{event.data}"))
 
-        return [Intent(event.effect_key("mail"), run=mail, idempotent=False, grace=0)]
+        return [Intent(event.effect_key("mail"), run=mail, idempotent=False, grace=0, on_uncertain="continue")]
 
     def _answer(self, invoice: int) -> int:
         is_dropped = self._is_down and invoice in self._lost

@@ -146,9 +146,8 @@ def _uncertain(call: EffectCall, state: ledger.State) -> EffectEnding:
         return EffectEnding("unresolved", error=error)
     return EffectEnding(
         "uncertain",
-        record,
-        error,
-        is_acknowledged,
+        error=error,
+        is_acknowledged=is_acknowledged,
         needs_operator=ledger.needs_operator(state.record),
         is_logged_success=ledger.is_logged_success(state.record),
     )

@@ -261,7 +261,7 @@ def test_all_callbacks_can_be_sync_or_async(path: Path, style: str) -> None:
         seen.add("intents")
         return [
             Intent((c.op_id, "new"), run=make_callback("run", "proof"), reconcile=make_callback("reconcile", None)),
-            Intent("uncertain", run=unused(), reconcile=make_callback("reconcile", None)),
+            Intent("uncertain", run=unused(), reconcile=make_callback("reconcile", None), on_uncertain="continue"),
         ]
 
     async def main() -> None:
@@ -279,13 +279,12 @@ def test_all_callbacks_can_be_sync_or_async(path: Path, style: str) -> None:
                 0,
                 intents=styled(style, intents),
                 on_unresolved=make_callback("on_unresolved", "retry"),
-                on_uncertain=make_callback("on_uncertain", "continue"),
             )
             assert (settled, settled.stopped, settled.ran, settled.uncertain) == (1, None, 1, 1)
 
     run_async(main())
 
-    assert seen == {"run", "reconcile", "body", "intents", "on_unresolved", "on_uncertain", "retry_failed"}
+    assert seen == {"run", "reconcile", "body", "intents", "on_unresolved", "retry_failed"}
 
 
 def test_sync_api_rejects_coroutine_functions(path: Path) -> None:

@@ -42,7 +42,7 @@ class Bank:
         wait_until(lambda: any(line.values.get("op_id") == request for line in self._log.named("consumer_failed")))
 
     def consumer(self, **options: Any) -> Any:
-        defaults: dict[str, Any] = {"concurrency": 2, "retry": Retry(initial=3600), "on_uncertain": "stop"}
+        defaults: dict[str, Any] = {"concurrency": 2, "retry": Retry(initial=3600)}
         return self.j.consumer("bank", intents=self._intents, start="beginning", **defaults | options)
 
     def recover(self) -> None:

@@ -407,7 +407,7 @@ def test_denial_counts_only_after_the_grace_period(badges: Badges, idempotent: o
 
 
 @pytest.mark.parametrize("options", [{}, {"reconcile": None, "on_uncertain": "stop"}])
-def test_unknown_outcome_stops_even_a_consumer_that_passes_uncertain_effects(
+def test_unknown_outcome_stops_even_if_a_later_release_passes_uncertain_effects(
     badges: Badges, options: dict[str, Any]
 ) -> None:
     badges.options = options
@@ -415,7 +415,9 @@ def test_unknown_outcome_stops_even_a_consumer_that_passes_uncertain_effects(
     end_after(badges, "lost")
     badges.wait(GRACE)
 
-    assert badges.stop_reason(on_uncertain="continue") == "uncertain"
+    assert badges.stop_reason() == "uncertain"
+    badges.options = options | {"on_uncertain": "continue"}
+    assert badges.stop_reason() == "uncertain"
     assert (badges.sent, badges.get_effect().gave_up) == (["grant"], "Unwanted")
 
     badges.admin.resolve(grant_key(), NotPerformed(), **BY)
@@ -714,7 +716,8 @@ def test_lost_give_up_stays_in_doubt(restored: RestoredBadges, idempotent: objec
     phase = restored.get_effect().phase
     restored.restore()
 
-    restored.recover(on_uncertain="continue")
+    restored.options["on_uncertain"] = "continue"
+    restored.recover()
 
     effect = restored.admin.describe_effect(grant_key())
     assert effect is not None
@@ -723,23 +726,23 @@ def test_lost_give_up_stays_in_doubt(restored: RestoredBadges, idempotent: objec
 
 
 def test_consumer_does_not_pass_a_lost_attempt_that_is_no_longer_wanted(restored: RestoredBadges) -> None:
-    restored.options["idempotent"] = False
+    restored.options |= {"idempotent": False, "on_uncertain": "continue"}
     restored.lookup = "vague"
     end_after(restored, "lost")
     restored.restore()
     restored.end()
 
-    assert (restored.stop_reason(on_uncertain="continue"), restored.sent) == ("uncertain", [])
+    assert (restored.stop_reason(), restored.sent) == ("uncertain", [])
 
 
 def test_consumer_may_pass_a_logged_success_that_is_no_longer_wanted(restored: RestoredBadges) -> None:
-    restored.options["idempotent"] = False
+    restored.options |= {"idempotent": False, "on_uncertain": "continue"}
     restored.lookup = "vague"
     end_after(restored, "")
     restored.restore()
     restored.end()
 
-    assert (restored.stop_reason(on_uncertain="continue"), restored.open_doors) == (None, set())
+    assert (restored.stop_reason(), restored.open_doors) == (None, set())
 
 
 def test_lookup_that_is_down_does_not_rule_out_a_lost_attempt(restored: RestoredBadges) -> None:

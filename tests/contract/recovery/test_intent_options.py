@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from journal import Committed, Intent, Journal, NotPerformed, Settled, errors
+from journal import Committed, Intent, Journal, NotPerformed, errors
 from tests.support.consumers import run_consumer
 from tests.support.stubs import Boom, RecordingLogger, Stub, raising
 from tests.support.threads import BackgroundCall
@@ -215,43 +215,37 @@ def test_key_that_an_event_repeats_with_the_same_run_or_request_is_not_logged(op
     assert not log.named("effect_shared")
 
 
-def pay_sellers(j: Journal, of_webhook: Any, of_recover: Any) -> tuple[Settled, list[str]]:
-    """Recover a webhook and a payout for two sellers. It is unknown whether the first webhook was delivered."""
-    paid: list[str] = []
-    notify = Stub(TimeoutError(), None)
+@pytest.mark.parametrize("on_uncertain", [None, "stop"])
+def test_uncertain_charge_stops_the_order_although_its_mail_may_continue(j: Journal, on_uncertain: Any) -> None:
+    shipped: list[str] = []
+    mail = Stub(TimeoutError())
+    charge = Stub("paid", TimeoutError())
 
     def intents(event: Committed) -> list[Intent]:
         return [
-            Intent(event.effect_key("webhook"), notify, idempotent=False, on_uncertain=of_webhook),
-            Intent(event.effect_key("payout"), partial(paid.append, event.op_id), idempotent=False),
+            Intent(event.effect_key("mail"), mail, idempotent=False, on_uncertain="continue"),
+            Intent(event.effect_key("charge"), charge, idempotent=False, on_uncertain=on_uncertain),
+            Intent(event.effect_key("ship"), partial(shipped.append, event.op_id), idempotent=False),
         ]
 
     order(j, "ann")
     order(j, "bob")
-    j.recover(0, intents=intents, on_uncertain=of_recover)
-    return j.recover(0, intents=intents, on_uncertain=of_recover), paid
+    for _ in range(3):  # A call ends at each of the three timeouts.
+        j.recover("orders", intents=intents)
+    stop = j.recover("orders", intents=intents).stopped
 
-
-@pytest.mark.parametrize("is_function", [False, True])
-@pytest.mark.parametrize(
-    "of_webhook, of_recover, expected",
-    [("continue", "stop", ["ann", "bob"]), ("stop", "continue", []), (None, "continue", ["ann", "bob"])],
-)
-def test_on_uncertain_of_an_intent_overrides_that_of_recover(
-    j: Journal, is_function: bool, of_webhook: str | None, of_recover: str, expected: list[str]
-) -> None:
-    decide = Stub(of_recover)
-
-    settled, paid = pay_sellers(j, of_webhook, decide if is_function else of_recover)
-
-    assert (paid, settled.uncertain, settled.stopped is None) == (expected, 1, bool(expected))
-    assert decide.count == (1 if is_function and of_webhook is None else 0)
+    assert stop is not None
+    assert (stop.key, stop.reason) == (("orders", 1, "bob", "charge"), "uncertain")
+    assert (mail.count, charge.count, shipped) == (2, 2, ["ann"])
 
 
 @pytest.mark.invalid_input
-@pytest.mark.parametrize("of_recover", ["accept", lambda *_: "accept"], ids=["string", "function"])
-def test_on_uncertain_of_recover_refuses_accept_and_names_continue(j: Journal, of_recover: Any) -> None:
-    with pytest.raises(ValueError, match="one of stop, continue"):
-        pay_sellers(j, None, of_recover)
+@pytest.mark.parametrize("method", ["recover", "consumer"])
+def test_on_uncertain_for_a_whole_consumer_is_rejected_before_anything_runs(j: Journal, method: str) -> None:
+    shop = Shop()
+    order(j, "ann")
 
-    assert [record.phase for record in j.effects()] == (["uncertain"] if callable(of_recover) else [])
+    with pytest.raises(TypeError, match="on_uncertain"):
+        getattr(j, method)("orders", intents=shop.intents, start="beginning", on_uncertain="continue")
+
+    assert (shop.attempts, j.admin.consumers()) == ([], [])

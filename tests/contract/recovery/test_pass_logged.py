@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 import journal
 from journal import Committed, Intent, Journal
@@ -83,12 +84,23 @@ def test_later_event_is_passed_only_after_another_pass_logged(shop: Shop) -> Non
     assert shop.sent == ["ship a", "ship b"]
 
 
-def test_generator_and_on_uncertain_function_still_stop(shop: Shop) -> None:
+def test_generator_still_stops(shop: Shop) -> None:
     shop.order("a")
     shop.j.admin.confirm_restored(logs=shop.logs, pass_logged=True, actor="ann", reason="restored")
 
     assert shop.stops_at(intents=lambda event: (each for each in shop.intents(event))) == "charge a"
-    assert shop.stops_at(on_uncertain=lambda _intent, _record: "stop") == "charge a"
+    assert shop.sent == []
+
+
+def test_effect_with_a_handler_still_stops(shop: Shop) -> None:
+    def saga(event: Committed) -> list[Intent]:
+        charge, ship = shop.intents(event)
+        return [replace(charge, permanent=PermissionError, on_permanent_failure=lambda _: []), ship]
+
+    shop.order("a")
+    shop.j.admin.confirm_restored(logs=shop.logs, pass_logged=True, actor="ann", reason="restored")
+
+    assert shop.stops_at(intents=saga) == "charge a"
     assert shop.sent == []
 
 

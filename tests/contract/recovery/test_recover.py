@@ -600,37 +600,31 @@ def test_base_exception_from_run_propagates(j: Journal, interrupt: BaseException
 # on_uncertain
 
 
-def with_uncertain(j: Journal, *, when: str) -> Intents:
+def with_uncertain(j: Journal, *, when: str, **options: Any) -> Intents:
     append(j, "a", "b")
     if when == "before":
         leave_uncertain(j, ("k", "a"))
     else:
         leave_open(j, ("k", "a"))
     run = Stub("m-1")
-    return intent_per_operation(run, Stub(None))
+    return intent_per_operation(run, Stub(None), **options)
 
 
 @pytest.mark.parametrize("when", ["before", "during recovery"])
-@pytest.mark.parametrize("policy", ["continue", "callable"])
-def test_accept_policy_continues_past_uncertain_effect(j: Journal, when: str, policy: Any) -> None:
-    intents = with_uncertain(j, when=when)
-    policies: dict[str, dict[str, Any]] = {
-        "continue": {"on_uncertain": "continue"},
-        "callable": {"on_uncertain": lambda *_: "continue"},
-    }
+def test_intent_that_continues_passes_its_uncertain_effect(j: Journal, when: str) -> None:
+    intents = with_uncertain(j, when=when, on_uncertain="continue")
 
-    settled = j.recover(0, intents=intents, **policies[policy])
+    settled = j.recover(0, intents=intents)
 
     assert (settled, settled.stopped) == (2, None)
     assert (settled.uncertain, settled.ran) == (1, 1)
 
 
 @pytest.mark.parametrize("when", ["before", "during recovery"])
-@pytest.mark.parametrize("policy", ["stop", "callable"])
-def test_stop_policy_stops_at_uncertain_effect(j: Journal, when: str, policy: Any) -> None:
+def test_recovery_stops_at_uncertain_effect_by_default(j: Journal, when: str) -> None:
     intents = with_uncertain(j, when=when)
 
-    settled = j.recover(0, intents=intents, on_uncertain="stop" if policy == "stop" else lambda *_: "stop")
+    settled = j.recover(0, intents=intents)
 
     stop = settled.stopped
     assert stop is not None
@@ -639,31 +633,17 @@ def test_stop_policy_stops_at_uncertain_effect(j: Journal, when: str, policy: An
     assert j.effect(("k", "a"), run=unused(), reconcile=unused()) == Uncertain()
 
 
-def test_on_uncertain_receives_intent_and_record(j: Journal) -> None:
-    intents = with_uncertain(j, when="before")
-    policy = Stub("continue")
-
-    j.recover(0, intents=intents, on_uncertain=policy)
-
-    ((intent, record),) = policy.calls
-    assert isinstance(intent, Intent)
-    assert intent.key == record.key == ("k", "a")
-    assert record.phase == "uncertain"
-
-
 def test_on_unresolved_is_not_called_for_uncertain_effect(j: Journal) -> None:
     append(j, "a")
     leave_uncertain(j, ("k", "a"))
+    intents = intent_per_operation(unused(), unused(), on_uncertain="continue")
     policy = unused()
 
-    assert (
-        j.recover(0, intents=intent_per_operation(unused(), unused()), on_unresolved=policy, on_uncertain="continue")
-        == 1
-    )
+    assert j.recover(0, intents=intents, on_unresolved=policy) == 1
     assert policy.count == 0
 
 
-def test_acknowledged_effect_is_accepted_without_asking_the_policy(j: Journal) -> None:
+def test_acknowledged_effect_is_passed_even_if_its_intent_says_stop(j: Journal) -> None:
     append(j, "a", "b")
     with pytest.raises(Boom):
         j.run_effect(("k", "a"), Stub(Boom("no")))
@@ -671,7 +651,7 @@ def test_acknowledged_effect_is_accepted_without_asking_the_policy(j: Journal) -
     assert record is not None
     j.admin.resolve(("k", "a"), Uncertain(), expected_position=record.position, actor="ann", reason="r")
 
-    settled = j.recover(0, intents=intent_per_operation(Stub("m-1")), on_uncertain=unused())
+    settled = j.recover(0, intents=intent_per_operation(Stub("m-1"), on_uncertain="stop"))
 
     assert (settled, settled.stopped, settled.uncertain, settled.ran) == (2, None, 1, 1)
 
@@ -689,11 +669,8 @@ def test_effect_acknowledged_during_its_run_is_accepted(j: Journal, reconcile: A
         ).result()
         return "late"
 
-    settled = j.recover(
-        0,
-        intents=by_operation(a=[Intent("first", run, reconcile=reconcile)], b=[effect("second")]),
-        on_uncertain=policy,
-    )
+    first = Intent("first", run, reconcile=reconcile, on_uncertain=policy)
+    settled = j.recover(0, intents=by_operation(a=[first], b=[effect("second")]))
 
     assert (settled, settled.stopped, settled.uncertain) == (2, None, 1)
 
@@ -736,21 +713,17 @@ def test_skip_stops_before_the_operation(j: Journal, phase: str, mode: str) -> N
     assert (called.count, j.head()) == (0, head)
 
 
-@pytest.mark.parametrize("source", ["on_unresolved", "on_uncertain"])
-def test_callback_exception_leaves_no_unfinished_effect(j: Journal, source: str) -> None:
+def test_callback_exception_leaves_no_unfinished_effect(j: Journal) -> None:
     append(j, "a", "b", "c")
     accept(j, ("k", "a"))
-    if source == "on_uncertain":
-        leave_uncertain(j, ("k", "b"))
     boom = Boom("policy")
-    options: dict[str, Any] = {source: Stub(boom)}
 
     with pytest.raises(Boom) as caught:
-        j.recover(0, intents=intent_per_operation(Stub("m-1"), unused()), **options)
+        j.recover(0, intents=intent_per_operation(Stub("m-1"), unused()), on_unresolved=Stub(boom))
 
     assert caught.value is boom
     assert j.unfinished() == []
-    assert j.recover(0, intents=intent_per_operation(Stub("m-1"), unused()), on_uncertain="continue") == 3
+    assert j.recover(0, intents=intent_per_operation(Stub("m-1"), unused())) == 3
 
 
 @pytest.mark.parametrize("error", [Boom("no"), KeyboardInterrupt(), GeneratorExit()], ids=repr)
@@ -777,7 +750,7 @@ def test_callback_base_exception_leaves_no_open_intent(j: Journal, source: str, 
 
     assert j.get_effect(("k", "c")) is None
     assert [record.phase for record in j.effects(phase="intent")] == []
-    assert j.recover(0, intents=intent_per_operation(Stub("m-1"), unused()), on_uncertain="continue") == 3
+    assert j.recover(0, intents=intent_per_operation(Stub("m-1"), unused())) == 3
 
 
 def test_reentrant_call_during_recovery_raises(j: Journal) -> None:
@@ -821,25 +794,8 @@ def test_invalid_on_unresolved_value_raises(j: Journal, mode: str, answer: Any) 
     assert (called.count, j.head()) == (0, 1)
 
 
-@pytest.mark.parametrize("answer", [None, "", "skip", "retry", True], ids=repr)
-@pytest.mark.parametrize("mode", ["constant", "callable"])
-def test_invalid_on_uncertain_value_raises(j: Journal, mode: str, answer: Any) -> None:
-    append(j, "a")
-    leave_uncertain(j, ("k", "a"))
-    head, called = j.head(), unused()
-
-    with pytest.raises((TypeError, ValueError)):
-        j.recover(
-            0,
-            intents=intent_per_operation(called, called),
-            on_uncertain=answer if mode == "constant" else (lambda *_: answer),
-        )
-
-    assert (called.count, j.head()) == (0, head)
-
-
-@pytest.mark.parametrize("options", [{"on_unresolved": "nonsense"}, {"on_uncertain": "nonsense"}], ids=repr)
-def test_constant_policy_is_validated_eagerly(j: Journal, options: dict[str, Any]) -> None:
+def test_constant_policy_is_validated_eagerly(j: Journal) -> None:
+    options: dict[str, Any] = {"on_unresolved": "nonsense"}
     append(j, "a")
 
     with pytest.raises((TypeError, ValueError)):
@@ -895,7 +851,7 @@ def test_outcome_is_recorded_before_next_callback(j: Journal) -> None:
         check("policy")
         return "retry"
 
-    settled = j.recover(0, intents=intents, on_unresolved=policy, on_uncertain=policy)
+    settled = j.recover(0, intents=intents, on_unresolved=policy)
 
     assert (settled, settled.stopped, settled.ran) == (6, None, 18)
     assert set(seen) == {"run", "intents", "iterable", "policy"}

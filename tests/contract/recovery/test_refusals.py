@@ -92,17 +92,12 @@ def test_refusal_does_not_hide_a_charge_that_the_lookup_finds(shop: Shop) -> Non
     assert (shop.recover(), shop.charge.count, shop.ship.count) == (shop.position, 2, 1)
 
 
-@pytest.mark.parametrize(
-    "of_intent, of_recover",
-    [("continue", "stop"), (None, "continue"), (None, lambda *_: "continue")],
-    ids=["intent", "recover", "function"],
-)
-def test_no_on_uncertain_passes_a_found_result(shop: Shop, of_intent: str | None, of_recover: Any) -> None:
-    shop.options["on_uncertain"] = of_intent
+def test_intent_that_continues_does_not_pass_a_found_result(shop: Shop) -> None:
+    shop.options["on_uncertain"] = "continue"
     shop.be_refused(Stub("declined charge"))
 
     # The first call records the result, and the second one reads that record.
-    reasons = [reason_of(shop.recover(on_uncertain=of_recover)) for _ in range(2)]
+    reasons = [reason_of(shop.recover()) for _ in range(2)]
 
     assert (reasons, shop.ship.count) == (["uncertain", "uncertain"], 0)
 
@@ -122,9 +117,10 @@ def test_not_performed_makes_the_refusal_final_after_the_grace_period(shop: Shop
 
 
 def test_refusal_is_uncertain_after_the_grace_period_if_the_lookup_cannot_tell(shop: Shop) -> None:
+    shop.options["on_uncertain"] = "continue"
     shop.be_refused(Stub(None))
 
-    reasons = [reason_of(shop.recover(after=pause, on_uncertain="continue")) for pause in (GRACE - 1, 1, 0)]
+    reasons = [reason_of(shop.recover(after=pause)) for pause in (GRACE - 1, 1, 0)]
 
     assert reasons == ["too-early", "uncertain", "uncertain"]
     assert (shop.record.phase, shop.record.reason) == ("uncertain", "refused")
@@ -159,10 +155,11 @@ def test_refused_effect_is_not_sent_again_while_its_lookup_fails(shop: Shop) -> 
 
 
 def test_refusal_is_uncertain_if_a_release_removes_the_lookup(shop: Shop) -> None:
+    shop.options["on_uncertain"] = "continue"
     shop.be_refused(Stub(NotPerformed()))
     shop.options["reconcile"] = None
 
-    assert reason_of(shop.recover(after=GRACE, on_uncertain="continue")) == "uncertain"
+    assert reason_of(shop.recover(after=GRACE)) == "uncertain"
     assert (shop.record.reason, shop.charge.count, shop.ship.count) == ("refused", 2, 0)
 
 

@@ -223,7 +223,7 @@ def test_failure_after_a_timeout_waits_for_an_operator(agency: Agency, outcome: 
     agency.decline()
     time_out_first(agency)
 
-    assert [agency.stop_reason(on_uncertain="continue") for _ in range(3)] == ["unresolved"] * 3
+    assert [agency.stop_reason() for _ in range(3)] == ["unresolved"] * 3
     assert agency.handled == []
     assert agency.admin.status().needs_operator
 
@@ -246,8 +246,7 @@ def test_uncertain_effect_with_a_handler_never_continues(agency: Agency) -> None
     agency.charge_options = {"reconcile": lambda: None}
     time_out_first(agency)
 
-    assert agency.stop_reason(on_uncertain="continue") == "uncertain"
-    assert agency.stop_reason(on_uncertain=lambda _intent, _record: "continue") == "uncertain"
+    assert agency.stop_reason() == "uncertain"
     agency.admin.resolve(key("charge"), Uncertain(), **BY)
     assert agency.stop_reason() == "unresolved"
 

@@ -322,11 +322,11 @@ def test_backup_keeps_which_events_wait(payroll: Payroll, open_journal: Callable
     payroll.j.store.backup(tmp_path / "backup")
     journal.restore(tmp_path / "backup", tmp_path / "restored")
     restored = Payroll(open_journal(tmp_path / "restored"), payroll.log)
-    restored.options["reconcile"] = raising(NotPerformed("not found"))
+    restored.options |= {"reconcile": raising(NotPerformed("not found")), "on_uncertain": "continue"}
     restored.j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
 
     assert list(restored.j.store.verify()) == []
-    restored.recover(on_uncertain="continue")
+    restored.recover()
 
     assert restored.asked == ["ann 1", "ann 2"]
 

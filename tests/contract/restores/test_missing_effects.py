@@ -29,9 +29,9 @@ def health(shop: Shop) -> str:
 def order(shop: Shop, **options: Any) -> None:
     """Take an order, charge for it with the effect `k`, and ship it."""
     shop.j.append("sales", Placed(), op_id="7")
-    charge = Intent("k", lambda: shop.send("charge"), **{"idempotent": "forever", **options})
-    ship = Intent("ship", lambda: shop.send("ship"), idempotent="forever")
-    shop.j.recover("sales", stream="sales", intents=lambda _: [charge, ship], on_uncertain="continue")
+    charge = Intent("k", lambda: shop.send("charge"), on_uncertain="continue", **{"idempotent": "forever", **options})
+    ship = Intent("ship", lambda: shop.send("ship"), idempotent="forever", on_uncertain="continue")
+    shop.j.recover("sales", stream="sales", intents=lambda _: [charge, ship])
 
 
 def mail(shop: Shop) -> None:

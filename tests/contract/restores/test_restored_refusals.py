@@ -145,7 +145,7 @@ def test_saga_continues_a_refusal_that_only_the_old_logs_show(
     )
 
     def recover() -> Settled:
-        return shop.j.recover(0, intents=lambda _: [intent], on_uncertain="continue")
+        return shop.j.recover(0, intents=lambda _: [intent])
 
     shop.back_up()
     recover()

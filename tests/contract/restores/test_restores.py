@@ -223,11 +223,15 @@ def test_new_consumer_starts_at_the_end_of_the_backup_while_the_restore_is_uncon
 
 def test_logged_effects_of_a_consumer_and_a_direct_call_are_not_repeated(shop: Shop) -> None:
     def mails(event: Committed) -> list[Intent]:
-        return [Intent(event.effect_key("mail"), run=partial(shop.send, event.op_id), idempotent=False)]
+        return [
+            Intent(
+                event.effect_key("mail"), run=partial(shop.send, event.op_id), idempotent=False, on_uncertain="continue"
+            )
+        ]
 
     def work() -> None:
         shop.j.append("orders", Placed(), op_id="ann")
-        shop.j.recover("mails", intents=mails, start="beginning", on_uncertain="continue")
+        shop.j.recover("mails", intents=mails, start="beginning")
         shop.j.effect(("mail", "bob"), run=partial(shop.send, "bob"))
 
     shop.lose(work)

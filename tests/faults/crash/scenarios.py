@@ -107,7 +107,7 @@ def step(workspace: Workspace, injector: CrashInjector) -> None:
 def run_recovery(workspace: Workspace, injector: CrashInjector) -> None:
     service = Service(workspace)
     with workspace.open() as j, injector.armed():
-        j.recover(0, intents=service.intents, on_uncertain="continue")
+        j.recover(0, intents=service.intents)
 
 
 class RestoreBackup(msgspec.Struct, frozen=True):

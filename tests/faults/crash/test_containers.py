@@ -95,7 +95,7 @@ def settle_on_signal(workspace: Workspace, name: str) -> None:
         receive_from_parent()
         (committed,) = j.read(limit=1)
         send_to_parent(service.settle(j, committed))
-        j.recover(0, intents=service.intents, on_uncertain="continue")
+        j.recover(0, intents=service.intents)
 
 
 def prepare(workspace: Workspace) -> None:

@@ -173,9 +173,9 @@ def test_copy_cannot_be_written_until_its_gap_fits_on_the_disk(processes: Proces
 def confirm_and_settle(workspace: Workspace, path: str) -> tuple[int, str | None]:
     service = Service(workspace, check_intent=False)
     with journal.open(path, events=Delivery, grace=0) as j:
-        assert j.recover(0, intents=service.intents, on_uncertain="continue") == 0  # No found result is accepted yet.
+        assert j.recover(0, intents=service.intents) == 0  # No found result is accepted yet.
         j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
-        settled = j.recover(0, intents=service.intents, on_uncertain="continue")
+        settled = j.recover(0, intents=service.intents)
         return int(settled), settled.stopped.reason if settled.stopped else None
 
 

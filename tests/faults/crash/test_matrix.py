@@ -29,7 +29,7 @@ def serve_until(workspace: Workspace, kind: Kind, point: Point, api: Api, failur
         if api == "call":
             service.settle(j, committed)
         else:
-            j.recover(0, intents=service.intents, on_uncertain="continue")
+            j.recover(0, intents=service.intents)
 
 
 @pytest.mark.parametrize("api", ["call", "recover"])

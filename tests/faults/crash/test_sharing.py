@@ -337,7 +337,7 @@ def recover_on_signal(workspace: Workspace) -> tuple[int, int, str | None]:
     with workspace.open() as j:
         send_to_parent("ready")
         receive_from_parent()
-        settled = j.recover(0, intents=Service(workspace, check_intent=False).intents, on_uncertain="continue")
+        settled = j.recover(0, intents=Service(workspace, check_intent=False).intents)
         return int(settled), settled.ran, settled.stopped.reason if settled.stopped else None
 
 

@@ -241,7 +241,7 @@ def test_process_suspended_in_reconcile_does_not_own_the_effect(
 def recover_until_stopped(workspace: Workspace) -> tuple[str | None, str, int]:
     """Recover and return the operation ID, the reason and the owner's PID of the stop."""
     with workspace.open(wait_timeout=WAIT_SECONDS) as j:
-        settled = j.recover(0, intents=Service(workspace, check_intent=False).intents, on_uncertain="continue")
+        settled = j.recover(0, intents=Service(workspace, check_intent=False).intents)
         stop = settled.stopped
         assert stop is not None
         assert isinstance(stop.error, EffectInFlightError)

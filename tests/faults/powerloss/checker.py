@@ -176,10 +176,7 @@ def _recovery_violations(location: Path, deliveries: Counter[str]) -> Iterator[s
         with contextlib.closing(journal.open(copy, tags=[BY_KIND], grace=0)) as j:
             yield from (f"verify: {finding}" for finding in j.store.verify())
             yield from hidden_events(j)
-            first, second = (
-                j.recover(j.store.floor(), stream=STREAM, intents=providers.intents, on_uncertain="continue")
-                for _ in range(2)
-            )
+            first, second = (j.recover(j.store.floor(), stream=STREAM, intents=providers.intents) for _ in range(2))
             if first.stopped or second.stopped or second.ran or second.reconciled:
                 yield f"the first recovery returned {first!r} and the second {second!r}"
             uncertain = {json.dumps(record.key) for record in j.effects(phase="uncertain")}

@@ -53,4 +53,4 @@ class Providers:
                 raise NotPerformed("the provider has no record")
             return None
 
-        return Intent(key, run=run, reconcile=None if kind == "deduplicating" else reconcile)
+        return Intent(key, run=run, reconcile=None if kind == "deduplicating" else reconcile, on_uncertain="continue")

@@ -93,9 +93,7 @@ class Service:
 
     def recover(self) -> None:
         """Recover and save the cursor."""
-        settled = self._journal.recover(
-            self._journal.store.floor(), intents=self._providers.intents, on_uncertain="continue"
-        )
+        settled = self._journal.recover(self._journal.store.floor(), intents=self._providers.intents)
         self._journal.save_cursor("recovered", settled, stream=STREAM)
         self._emit("saved", int(settled))
 

@@ -4,7 +4,7 @@ import contextvars
 import threading
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import journal
 from journal import Accepted, Found, Intent, Journal, NotPerformed, Reducer, Refused, Tag, Transaction, Uncertain
@@ -88,15 +88,18 @@ def scripted(j: Journal, key: Key, script: Script, calls: list[str], name: str) 
     return work
 
 
-def intent_of(j: Journal, planned: PlannedIntent, calls: list[str]) -> Intent:
+def intent_of(
+    j: Journal, planned: PlannedIntent, calls: list[str], on_uncertain: Literal["stop", "continue"]
+) -> Intent:
     run = scripted(j, planned.key, planned.run, calls, "run")
     if planned.guarantee == "idempotent":
-        return Intent(planned.key, run, request=planned.request)
+        return Intent(planned.key, run, request=planned.request, on_uncertain=on_uncertain)
     return Intent(
         planned.key,
         run,
         reconcile=scripted(j, planned.key, planned.reconcile, calls, "reconcile"),
         request=planned.request,
+        on_uncertain=on_uncertain,
     )
 
 
@@ -127,7 +130,6 @@ def crash_in(path: str, now: int, method: str, arguments: Any) -> None:
         plan: Plan = {position: [PlannedIntent(*intent) for intent in own] for position, own in intents}
         j.recover(
             cursor,
-            intents=lambda c: [intent_of(j, p, calls) for p in planned(plan, c)],
+            intents=lambda c: [intent_of(j, p, calls, "continue") for p in planned(plan, c)],
             stream=stream,
-            on_uncertain="continue",
         )

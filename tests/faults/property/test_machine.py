@@ -552,10 +552,9 @@ class JournalMachine(RuleBasedStateMachine):
             real.append(
                 self.j.recover(
                     cursor,
-                    intents=lambda c: [intent_of(self.j, p, self.calls) for p in planned(plan, c)],
+                    intents=lambda c: [intent_of(self.j, p, self.calls, on_uncertain) for p in planned(plan, c)],
                     stream=stream,
                     on_unresolved=constant or (lambda intent, _: policy(intent.key)),
-                    on_uncertain=on_uncertain,
                 )
             )
             return int(real[0])

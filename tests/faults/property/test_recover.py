@@ -45,10 +45,10 @@ class Providers:
         self.done: list[int] = []
         self._lock = threading.Lock()
 
-    def intent(self, number: int) -> Intent:
+    def intent(self, number: int, on_uncertain: Any) -> Intent:
         number %= len(self.kinds)
         reconcile = None if self.kinds[number] in DEDUPLICATING else lambda: self.find(number)
-        return Intent(("k", number), lambda: self.run(number), reconcile=reconcile)
+        return Intent(("k", number), lambda: self.run(number), reconcile=reconcile, on_uncertain=on_uncertain)
 
     def run(self, number: int) -> str:
         kind = self.kinds[number]
@@ -83,20 +83,24 @@ class Providers:
 
 
 def recover(
-    path: Path, kinds: list[str], implied: list[list[int]], concurrency: int, policies: dict[str, Any]
+    path: Path, kinds: list[str], implied: list[list[int]], concurrency: int, on_unresolved: Any, on_uncertain: str
 ) -> tuple[Settled, list[list[Any]], list[int]]:
     """Recover a new journal. Return the result, the history of each key and the deliveries."""
     providers = Providers(kinds)
 
     def intents(committed: Committed) -> Any:
-        made = [providers.intent(number) for number in committed.data]
+        made = [providers.intent(number, on_uncertain) for number in committed.data]
         return made if committed.sequence % 3 else iter(made)
 
     with open_quietly(path) as j:
         providers.prepare(j)
         j.append_all("s", [(str(index), numbers) for index, numbers in enumerate(implied)])
         settled = j.recover(
-            0, intents=intents, concurrency=concurrency, ordered_by=lambda event: event.position % 4, **policies
+            0,
+            intents=intents,
+            concurrency=concurrency,
+            ordered_by=lambda event: event.position % 4,
+            on_unresolved=on_unresolved,
         )
         phases = [[event.phase for event in j.store.history(("k", number))] for number in range(len(kinds))]
         assert list(j.store.verify()) == []
@@ -121,11 +125,11 @@ def test_concurrent_recovery_matches_sequential_recovery(
     kinds: list[str], implied: list[list[int]], concurrency: int, on_unresolved: str, on_uncertain: str
 ) -> None:
     """The cursor and the stop are equal. If recovery stops, the concurrent one may have delivered more."""
-    policies: dict[str, Any] = {"on_unresolved": on_unresolved, "on_uncertain": on_uncertain}
+    policies = (on_unresolved, on_uncertain)
     with temporary_directory() as directory:
-        sequential, sequential_phases, sequential_done = recover(directory / "sequential", kinds, implied, 1, policies)
+        sequential, sequential_phases, sequential_done = recover(directory / "sequential", kinds, implied, 1, *policies)
         concurrent, concurrent_phases, concurrent_done = recover(
-            directory / "concurrent", kinds, implied, concurrency, policies
+            directory / "concurrent", kinds, implied, concurrency, *policies
         )
 
     assert stop_of(concurrent) == stop_of(sequential)

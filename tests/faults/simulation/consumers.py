@@ -300,7 +300,6 @@ class Reader:
         self.options = {
             "intents": self._intents,
             "start": "beginning",
-            "on_uncertain": "continue",
             "concurrency": concurrency,
             "ordered_by": "stream" if self._groups is None else self._order,
         }

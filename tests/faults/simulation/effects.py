@@ -12,7 +12,7 @@ import msgspec
 import journal
 from journal import Accepted, Committed, Intent, Settled, Uncertain
 from journal._codec.keys import encode_key
-from journal._format.records import ACCEPTED, UNCERTAIN, OperationRecord, StepRecord
+from journal._format.records import ACCEPTED, UNCERTAIN, VIA_RESOLVE, OperationRecord, StepRecord
 from tests.faults.simulation.audit import SETTLED
 from tests.faults.simulation.processes import current_call
 from tests.faults.simulation.providers import Provider
@@ -129,7 +129,8 @@ class EffectSimulation(Simulation):
         after = choose(self.audit.positions) if self.chance(0.3) else 0
         recovery = Recovery(self, after, stream=choose((None, None, choose(STREAMS))))
         if self.chance(0.5):
-            recovery.options |= {"on_unresolved": recovery.on_unresolved, "on_uncertain": recovery.on_uncertain}
+            recovery.options["on_unresolved"] = recovery.on_unresolved
+            recovery.stops_if_uncertain = {key for key in self.providers if self.chance(1 / 3)}
         self.start("recover", recovery.run, recovery.check, (Boom,))
 
     def recover_and_check(self) -> None:
@@ -169,13 +170,18 @@ class EffectSimulation(Simulation):
 
 
 class Recovery:
-    """One call of `recover`, with its callbacks."""
+    """One call of `recover`, with its callbacks.
+
+    Attributes:
+        stops_if_uncertain: The keys whose intents have `on_uncertain="stop"` in this call. The others have "continue".
+    """
 
     def __init__(self, sim: EffectSimulation, after: int = 0, **options: Any) -> None:
-        self.options = {"on_uncertain": "continue", "concurrency": sim.random.choice((1, 1, 2, 4)), **options}
+        self.options = {"concurrency": sim.random.choice((1, 1, 2, 4)), **options}
         if self.options["concurrency"] == 4:  # There are too few streams to keep that many workers busy.
             self.options["ordered_by"] = None
         self.seen: dict[int, Any] = {}
+        self.stops_if_uncertain: set[Any] = set()
         self._sim = sim
         self._after = after
         self._answers: dict[Any, str] = {}
@@ -201,14 +207,21 @@ class Recovery:
                 sim.check(self._is_done(provider.key), "cursor is past an unsettled effect", provider.key, settled)
 
     def _is_done(self, key: Any) -> bool:
-        has_settled = any(row.record.phase in SETTLED for row in self._sim.audit.events[key])
-        return has_settled and self._answers.get(key) not in ("skip", "stop")
+        records = [row.record for row in self._sim.audit.events[key]]
+        if key in self.stops_if_uncertain:  # Only an operator can let recovery pass it while it's uncertain.
+            records = [each for each in records if each.phase is not UNCERTAIN or each.via is VIA_RESOLVE]
+        return any(each.phase in SETTLED for each in records) and self._answers.get(key) != "skip"
 
     def _intents(self, committed: Committed) -> Iterable[Intent]:
         self._sim.may_raise()
         self.seen[committed.position] = _identity(committed)
-        intents = [provider.intent for provider in self._sim.providers_of(committed)]
+        intents = [self._intent(provider) for provider in self._sim.providers_of(committed)]
         return self._iterate(intents) if self._is_lazy else intents
+
+    def _intent(self, provider: Provider) -> Intent:
+        if provider.key in self.stops_if_uncertain:
+            return msgspec.structs.replace(provider.intent, on_uncertain="stop")
+        return provider.intent
 
     def _iterate(self, intents: list[Intent]) -> Iterator[Intent]:
         for intent in intents:
@@ -219,15 +232,8 @@ class Recovery:
 
     def on_unresolved(self, intent: Intent, _: Any) -> str:
         """Answer at random."""
-        return self._answer(intent, ["retry"] * 6 + ["skip"])
-
-    def on_uncertain(self, intent: Intent, _: Any) -> str:
-        """Answer at random."""
-        return self._answer(intent, ["continue", "continue", "stop"])
-
-    def _answer(self, intent: Intent, choices: list[str]) -> str:
         self._sim.may_raise()
-        self._answers[intent.key] = self._sim.random.choice(choices)
+        self._answers[intent.key] = self._sim.random.choice(["retry"] * 6 + ["skip"])
         return self._answers[intent.key]
 
 

@@ -174,7 +174,8 @@ def test_compensation_that_gives_up_raises_the_alarm(service: Service) -> None:
 @pytest.mark.parametrize("on_uncertain", ["stop", "continue"])
 def test_give_up_in_doubt_needs_an_operator(service: Service, on_uncertain: str) -> None:
     service.give_up_in_doubt()
-    service.recover(on_uncertain=on_uncertain)
+    service.options["charge"]["on_uncertain"] = on_uncertain  # "continue" comes too late, as the effect has given up.
+    service.recover()
 
     status = service.status(status=1)
 

@@ -79,9 +79,9 @@ def resolve(j: Journal, outcome: Accepted[str] | NotPerformed | Uncertain) -> No
     j.admin.resolve(record.key, outcome, expected_position=record.position, actor="ann", reason="checked")
 
 
-def charge_and_ship(charge: Charge, _: object) -> list[Intent]:
+def charge_and_ship(charge: Charge, _: object, **options: Any) -> list[Intent]:
     return [
-        Intent("charge", charge, idempotent=DAY, permanent=http.Rejected),
+        Intent("charge", charge, idempotent=DAY, permanent=http.Rejected, **options),
         Intent("ship", lambda: "shipped", idempotent=False),
     ]
 
@@ -267,8 +267,8 @@ def test_recover_stays_at_a_refused_effect_until_it_is_resolved(
 ) -> None:
     server.script += [502, 404]
     j.append("orders", 1, op_id="a")
-    intents = partial(charge_and_ship, charge)
-    recover = partial(j.recover, 0, intents=intents, on_uncertain="continue", on_unresolved=on_unresolved)
+    intents = partial(charge_and_ship, charge, on_uncertain="continue")
+    recover = partial(j.recover, 0, intents=intents, on_unresolved=on_unresolved)
     for pause, reason in [(0, "failed"), (0, "failed"), (DAY, "uncertain"), (0, "uncertain")]:
         clock.advance(pause)
         stopped = recover().stopped
@@ -292,13 +292,13 @@ def test_consumer_stays_at_a_refused_effect_until_it_is_resolved(
         passes.put(event)
         if not server.script:
             clock.advance(DAY)
-        return charge_and_ship(charge, event)
+        return charge_and_ship(charge, event, on_uncertain="continue")
 
     server.script += [502, 404]
     event = j.append("orders", 1, op_id="a")
     retry = Retry(initial=0.01, maximum=0.01)
     with ThreadPoolExecutor() as pool, closing(j):
-        pool.submit(run_consumer, j, "orders", intents=intents, start="beginning", on_uncertain="continue", retry=retry)
+        pool.submit(run_consumer, j, "orders", intents=intents, start="beginning", retry=retry)
         for _ in ("502", "404", "becomes uncertain", "stays uncertain"):
             passes.get(timeout=30)
         (record,) = j.effects()

@@ -42,11 +42,18 @@ def test_rotated_logs_pass_the_audit_and_keep_a_restore_from_repeating_effects(l
     orders = ["order-1", "order-2", "order-3"]
 
     def receipts(event: journal.Committed[str]) -> list[journal.Intent]:
-        return [journal.Intent(event.effect_key("mail"), run=lambda: mailer.deliver(event.data), idempotent=False)]
+        return [
+            journal.Intent(
+                event.effect_key("mail"),
+                run=lambda: mailer.deliver(event.data),
+                idempotent=False,
+                on_uncertain="continue",
+            )
+        ]
 
     def place(j: journal.Journal, order: str) -> None:
         j.append("orders", order, op_id=order)
-        assert j.recover("mail", intents=receipts, start="beginning", on_uncertain="continue").stopped is None
+        assert j.recover("mail", intents=receipts, start="beginning").stopped is None
 
     with journal.open("shop.journal", logger=log) as j:
         j.store.backup("backup")

@@ -131,7 +131,6 @@ def test_consumer_without_attempts_left_is_stuck(j: Journal, location: Any, inte
 def test_printed_command_resolves_the_uncertain_effect_of_a_consumer(tmp_path: Path, key: Any) -> None:
     options: Any = {
         "intents": lambda _: [Intent(key, run=lambda: 1 / 0, reconcile=not_found)],
-        "on_uncertain": "stop",
         "retry": Retry(initial=0.01, maximum=0.05),
     }
     with journal.open(tmp_path / "the shop's") as j:

@@ -20,13 +20,15 @@ def test_group_has_one_consumer_and_action(
     request: pytest.FixtureRequest, tmp_path: Path, store: str, kind: str
 ) -> None:
     def intents(event: journal.Committed) -> list[journal.Intent]:
-        return [journal.Intent(KEYS[kind](event), Stub(TimeoutError()), idempotent=False, grace=0)]
+        return [
+            journal.Intent(KEYS[kind](event), Stub(TimeoutError()), idempotent=False, grace=0, on_uncertain="continue")
+        ]
 
     with journal.open(tmp_path if store == "lmdb" else request.getfixturevalue("postgres_url")) as j:
         j.append_all("shop", [("1", "s3_upload"), ("2", "s3_upload"), ("3", "ec2_start")])
         j.append("outlet", "s3_upload", op_id="4")
         for name in ["shop", "outlet"] * 4:
-            j.recover(name, stream=name, intents=intents, start="beginning", on_uncertain="continue")
+            j.recover(name, stream=name, intents=intents, start="beginning")
 
         groups = {each.op_id: each.group for each in j.admin.attention()}
 

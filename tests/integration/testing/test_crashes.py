@@ -37,11 +37,11 @@ KEY = "charge-7"
 def charge_service(path: str, provider: FakeProvider, reconcile: Callable[[], Any] | None) -> None:
 
     def intents(_committed: journal.Committed) -> list[Intent]:
-        return [Intent(KEY, run=lambda: provider.deliver(KEY), reconcile=reconcile)]
+        return [Intent(KEY, run=lambda: provider.deliver(KEY), reconcile=reconcile, on_uncertain="continue")]
 
     with journal.open(path, grace=0) as j:
         j.append("orders", {"total": 300}, op_id="7")
-        j.recover(0, intents=intents, on_uncertain="continue")
+        j.recover(0, intents=intents)
 
 
 def test_correct_reconcile_never_duplicates_or_loses() -> None:
@@ -338,11 +338,19 @@ def recover_two(path: str, run: Callable[[str], Any], reconcile: Callable[[], An
     """Append operations "a" and "b" and recover one effect for each."""
 
     def intents(committed: journal.Committed) -> list[Intent]:
-        return [Intent(committed.op_id, run=lambda: run(committed.op_id), reconcile=reconcile, **options)]
+        return [
+            Intent(
+                committed.op_id,
+                run=lambda: run(committed.op_id),
+                reconcile=reconcile,
+                on_uncertain="continue",
+                **options,
+            )
+        ]
 
     with journal.open(path) as j:
         j.append_all("mail", [(key, {}) for key in "ab"])
-        j.recover(0, intents=intents, on_uncertain="continue")
+        j.recover(0, intents=intents)
 
 
 def deliver_then_time_out(provider: FakeProvider, key: str) -> Any:

@@ -114,6 +114,10 @@ def arguments_of_journal(j: Journal) -> None:
     j.recover(intents=intents)  # type: ignore[call-arg]
     j.recover("mail", intents=intents, limit=100)  # type: ignore[call-arg]
     j.recover("mail", intents=intents, progress=print)  # type: ignore[call-arg]
+    j.recover("mail", intents=intents, on_uncertain="continue")  # type: ignore[call-arg]
+
+    j.consumer("mail", intents=intents)
+    j.consumer("mail", intents=intents, on_uncertain="continue")  # type: ignore[call-arg]
 
     j.wait_for_cursor("mail", 7, timeout=5)
     j.wait_for_cursor("mail", 7, timeout=timedelta(seconds=5))
@@ -125,6 +129,10 @@ async def arguments_of_async_journal(j: AsyncJournal) -> None:
     await j.recover(intents=intents)  # type: ignore[call-arg]
     await j.recover("mail", intents=intents, limit=100)  # type: ignore[call-arg]
     await j.recover("mail", intents=intents, progress=print)  # type: ignore[call-arg]
+    await j.recover("mail", intents=intents, on_uncertain="continue")  # type: ignore[call-arg]
+
+    j.consumer("mail", intents=intents)
+    j.consumer("mail", intents=intents, on_uncertain="continue")  # type: ignore[call-arg]
 
     await j.wait_for_cursor("mail", 7, timeout=5)
     await j.wait_for_cursor("mail", 7, timeout=timedelta(seconds=5))

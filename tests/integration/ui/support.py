@@ -63,11 +63,11 @@ def order(j: Journal, *names: str) -> None:
                 raise NotPerformed("no such mailbox")
             return "message-1"
 
-        return [Intent(("mail", event.data["to"]), run=mail, idempotent=False)]
+        return [Intent(("mail", event.data["to"]), run=mail, idempotent=False, on_uncertain="continue")]
 
     for name in names:
         j.append("orders", {"to": f"{name}@example.org"}, op_id=name)
-        j.recover("fulfil", intents=intents, on_uncertain="continue")
+        j.recover("fulfil", intents=intents)
 
 
 @contextlib.contextmanager

@@ -191,14 +191,14 @@ def test_hostile_text_is_inert_and_every_linked_page_fits_a_phone(page: Page, tm
                 raise error(HOSTILE)
             return HOSTILE
 
-        return [Intent(event.op_id, run=mail, idempotent=False, permanent=PermissionError)]
+        return [Intent(event.op_id, run=mail, idempotent=False, permanent=PermissionError, on_uncertain="continue")]
 
     with journal.open(tmp_path / "<img data-evil>") as j:
         admin = j.admin
         for case in list(errors):
             data = {HOSTILE: HOSTILE, "case": case}
             event = j.append(HOSTILE, data, op_id=case + HOSTILE, actor=HOSTILE, metadata={"note": HOSTILE})
-            j.recover(HOSTILE, intents=intents, on_uncertain="continue")
+            j.recover(HOSTILE, intents=intents)
             if case == "duplicate":
                 del errors[case]
                 admin.resolve(event.op_id, NotPerformed(HOSTILE), **by)

@@ -55,7 +55,7 @@ def provision(event: Committed) -> list[Intent | Execute]:
             create = Intent(("create", name), lambda: {"id": "i-4821"}, idempotent=False)
             return [create, Execute(report_live, name, name="report")]
         case WentLive():
-            return [Intent(event.effect_key("mail"), send_mail, idempotent=False)]
+            return [Intent(event.effect_key("mail"), send_mail, idempotent=False, on_uncertain="continue")]
         case Expired():
             return [
                 Intent(("delete", name), lambda: None, idempotent=False),
@@ -68,10 +68,10 @@ def rent_machine(j: Journal, clock: ManualClock) -> None:
     """Take a machine through its life. Its events come from `execute`, an `Execute` and a timer."""
     j.execute(request_machine, "vm-49", key="checkout#7f3a9c0e5b1d4e28")
     for _ in range(3):
-        j.recover("provision", intents=provision, on_uncertain="continue")
+        j.recover("provision", intents=provision)
         clock.advance(timedelta(days=16).total_seconds())
         j.admin.fire_timers()
-    j.recover("provision", intents=provision, on_uncertain="continue")
+    j.recover("provision", intents=provision)
 
 
 @pytest.fixture(params=["lmdb", pytest.param("postgres", marks=pytest.mark.postgres)])

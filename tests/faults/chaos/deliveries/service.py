@@ -40,9 +40,7 @@ def work(workspace: Workspace) -> None:
 
 def catch_up(j: journal.Journal, workspace: Workspace) -> None:
     """Recover from the saved cursor and save the new one."""
-    settled = j.recover(
-        j.cursor(CURSOR), intents=Service(workspace, check_intent=False).intents, on_uncertain="continue"
-    )
+    settled = j.recover(j.cursor(CURSOR), intents=Service(workspace, check_intent=False).intents)
     if settled > j.cursor(CURSOR):
         j.save_cursor(CURSOR, settled)
 

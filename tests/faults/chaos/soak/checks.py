@@ -36,7 +36,7 @@ class FinalState(msgspec.Struct, frozen=True):
 def inspect_journal(site: SoakSite) -> FinalState:
     """Recover from position 0 and read the whole journal."""
     with site.open() as j:
-        settled = j.recover(0, intents=site.intents, on_uncertain="continue")
+        settled = j.recover(0, intents=site.intents)
         records = {repr(record.key): record for record in j.effects()}
         return FinalState(
             recovery={"ran": settled.ran, "reconciled": settled.reconciled, "reused": settled.reused},

@@ -106,8 +106,8 @@ class SoakSite(Site):
     def intents(self, committed: Committed) -> list[Intent]:
         key = key_of(committed)
         if committed.data.kind == "idempotent":
-            return [Intent(key, run=lambda: self.find(key) or self.deliver(key))]
-        return [Intent(key, run=lambda: self.deliver(key), reconcile=lambda: self.find(key))]
+            return [Intent(key, run=lambda: self.find(key) or self.deliver(key), on_uncertain="continue")]
+        return [Intent(key, run=lambda: self.deliver(key), reconcile=lambda: self.find(key), on_uncertain="continue")]
 
     def open(self) -> Journal:
         return journal.open(self.location, events=Work, wait_timeout=WAIT_SECONDS, grace=0)
@@ -261,7 +261,6 @@ def recover(site: SoakSite, name: str, rng: random.Random) -> None:
                 settled = j.recover(
                     before,
                     intents=site.intents,
-                    on_uncertain="continue",
                     timeout=rng.uniform(0.01, 2),
                     concurrency=rng.choice([1, 4]),
                 )

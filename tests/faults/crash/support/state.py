@@ -55,9 +55,7 @@ def recover(
     """Recover from position 0 or from the saved cursor. Return the result and the final state."""
     service = Service(workspace, check_intent=check_intent)
     with workspace.open() as j:
-        settled = j.recover(
-            j.cursor(CURSOR) if from_saved_cursor else 0, intents=service.intents, on_uncertain="continue"
-        )
+        settled = j.recover(j.cursor(CURSOR) if from_saved_cursor else 0, intents=service.intents)
         stop = settled.stopped
         recovery = RecoveryResult(
             cursor=int(settled),

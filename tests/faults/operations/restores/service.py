@@ -80,16 +80,12 @@ class Service:
     def recover(self, stream: str, cursor: int | str = 0, **options: Any) -> None:
         """Run the effects of a stream of queued orders, up to its end or to one that waits for the restore."""
         while True:  # The provider fails only once for each planted fault.
-            stop = self.j.recover(
-                cursor, intents=self._intents, stream=stream, on_uncertain="continue", **options
-            ).stopped
+            stop = self.j.recover(cursor, intents=self._intents, stream=stream, **options).stopped
             if stop is None or waits_for_restore(stop) or self.is_unconfirmed():
                 return
 
     def consumer(self) -> contextlib.AbstractContextManager[object]:
-        return self.j.consumer(
-            "orders", intents=self._intents, stream="consume", start="beginning", on_uncertain="continue", retry=RETRY
-        )
+        return self.j.consumer("orders", intents=self._intents, stream="consume", start="beginning", retry=RETRY)
 
     def wait_for_consumer(self) -> None:
         events = list(self.j.read("consume"))
@@ -177,7 +173,7 @@ class Service:
             resolve()
 
     def _intents(self, event: Committed[Queued]) -> list[Intent]:
-        return [self._intent(event.op_id, event.data.order)]
+        return [self._intent(event.op_id, event.data.order, on_uncertain="continue")]
 
     def _intent(self, key: Key, order: Order, **options: Any) -> Intent:
         return Intent(

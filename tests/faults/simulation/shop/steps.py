@@ -94,6 +94,8 @@ class StepProvider(Provider):
         self._has_kept_silent = False
 
     def _choose_on_uncertain(self) -> str | None:
+        if not self.step.can_give_up and self.step.undo is None:
+            return self.sim.random.choice((None, "continue"))
         if not (self.step.can_give_up and self.deduplicates):
             return None
         if self.step.undo is None and self.sim.chance(0.8):

@@ -290,11 +290,7 @@ class ShopSimulation(Simulation):
             raise self._rejection("this release has no reminders")
 
     def _consumer_options(self) -> dict[str, Any]:
-        return {
-            "intents": self.sagas.intents,
-            "concurrency": self.random.choice((1, 3)),
-            "on_uncertain": self.random.choice(("stop", "continue")),
-        }
+        return {"intents": self.sagas.intents, "concurrency": self.random.choice((1, 3))}
 
     def _consume(self) -> None:
         process = self.any_process()

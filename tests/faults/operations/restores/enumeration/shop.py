@@ -154,7 +154,7 @@ class Shop:
         self.address = next((event.data for event in self.j.read("orders")), self.address)
         self.j.append("orders", self.address, op_id=ORDER)
         if self.kind.route == "consumer":
-            self.j.recover("orders", intents=self._intents, stream="orders", start="beginning", on_uncertain="continue")
+            self.j.recover("orders", intents=self._intents, stream="orders", start="beginning")
             return self._act_on_result()
         stop = self.j.recover(0, intents=self._intents, stream="orders").stopped
         self.has_conflict = stop is not None and stop.reason == "conflict"
@@ -186,6 +186,7 @@ class Shop:
             reconcile=None if self.kind.lookup == "none" else self._look_up,
             idempotent=_IDEMPOTENT[self.kind.guarantee],
             permanent=() if self.kind.route == "intent" else PermanentError,
+            on_uncertain="continue" if self.kind.route == "consumer" else None,
             on_permanent_failure=self._compensate if self.kind.route == "saga" else None,
         )
         return [intent]
