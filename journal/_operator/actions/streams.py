@@ -170,8 +170,10 @@ class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
 
         # The consumer may have run a later event without saving its cursor yet, or have failed halfway through it. Look
         # at the effects too, or we could resend an order after its cancellation has run.
-        succeeded = self._read_succeeded(reader, following.position)
         in_doubt = _in_doubt(self._read_effects(_UNSETTLED_TABLES, reader))
+        # Read the successes last. Otherwise the consumer could finish an effect between the two reads, and it would be
+        # in neither set.
+        succeeded = self._read_succeeded(reader, following.position)
         pages = reading.Scan(reader, self.stream, first).remaining(sys.maxsize)
         later = {event.position for page in pages for event in page}
         waiting = deferred.unpassed(reader, self.name, self._read_row(reader), later)

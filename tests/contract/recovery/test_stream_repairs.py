@@ -7,10 +7,12 @@ from typing import Any
 import pytest
 from msgspec.structs import astuple
 
-from journal import Committed, Intent, Journal, NotPerformed, RetryAfter
+from journal import Accepted, Committed, Intent, Journal, NotPerformed, RetryAfter
 from journal._consumers.repairs import cursor_actions
+from journal._operator.actions.streams import StreamRepair
 from journal.admin import StreamChange
 from journal.errors import InvalidCompactionError
+from tests.support.races import Races
 from tests.support.stubs import Stub
 from tests.support.tenants import BY, DAY, EAGER, ExpiredError, Tenants
 from tests.support.threads import BlockingStub, wait_until
@@ -194,6 +196,19 @@ def test_failed_order_is_not_resent_after_its_cancellation(tenants: Tenants, con
     assert tenants.sent_to("ann") == ["ann-cancel"]
     assert (preview.events, preview.handled_later) == (1, 0)
     assert (change.events, change.left, change.handled_later) == (0, 1, 1)
+
+
+def test_cancellation_that_succeeds_during_the_check_of_a_resend_counts_as_handled(j: Journal, races: Races) -> None:
+    def intents(event: Committed) -> list[Intent]:
+        run = Stub(ExpiredError() if event.data == "order" else TimeoutError())
+        return [Intent(event.data, run, idempotent=False, permanent=ExpiredError)]
+
+    j.append_all("ann", [("1", "order"), ("2", "cancel")])
+    j.recover("hooks", intents=intents)
+    admin = Journal(j._handle).admin
+    races.after(StreamRepair, "_read_succeeded", lambda: admin.resolve("cancel", Accepted("done"), **BY))
+
+    assert admin.resend_stream("hooks", "ann", dry_run=True, **BY).handled_later == 1
 
 
 @pytest.mark.usefixtures("small_pages")
