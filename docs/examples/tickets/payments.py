@@ -5,6 +5,7 @@ Stripe's records, because its search API can miss a recent one.
 """
 
 import os
+from typing import Any
 
 import httpx
 import stripe
@@ -16,7 +17,8 @@ CANNOT_PAY = (stripe.CardError, stripe.InvalidRequestError)
 # Stripe did nothing, and the same request may work later.
 TRY_AGAIN = (stripe.AuthenticationError, stripe.RateLimitError)
 # A request may wait for the pool, the connection and TLS before it is sent.
-TIMEOUTS = httpx.Timeout(30, pool=5, connect=5)
+# The SDK accepts this class, although newer versions only name that of httpx2.
+TIMEOUTS: Any = httpx.Timeout(30, pool=5, connect=5)
 SECONDS_TO_SEND = 15
 
 

@@ -299,7 +299,7 @@ def test_owner_is_alive_then_silent_then_retired(open_journal: Open, postgres_ur
         ):
             take_over()
         sql(postgres_url, "UPDATE header SET silent_after = '0'")
-        with pytest.raises(EffectUnresolvedError, match="process that is not responding"):
+        with pytest.raises(EffectUnresolvedError, match="no longer responds"):
             take_over()
         other._store.retire_owner(j._store.owner)
         take_over()
