@@ -273,6 +273,8 @@ def commit(
         return 0
     for action in result.write.answer:
         yield log_line(name, action)
+        if action.action == "delete":  # A restore would take the dismissals that it carries over for new decisions.
+            break
     return len(result.write.answer)
 
 

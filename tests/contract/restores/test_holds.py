@@ -621,6 +621,19 @@ def test_lost_action_on_a_consumer_holds_it_and_not_the_stream_with_its_name(ser
     assert (service.release(consumers=["payouts"]), service.recover(), service.paid) == (1, None, ["ann"])
 
 
+def test_lost_deletion_of_a_cursor_does_not_hold_the_streams_of_its_dismissed_events(service: Service) -> None:
+    position = service.owe("ann")
+    service.recover()
+    service.admin.park_event("payouts", position, **BY)
+    service.admin.dismiss_event("payouts", position, **BY)
+
+    service.lose(lambda: service.admin.move_cursor("payouts", None, **BY))
+
+    service.j.append("ann", "a new event", op_id="new")
+    assert (service.release(consumers=["payouts"]), service.held) == (1, 0)
+    assert (service.recover(), service.paid) == (None, [])
+
+
 def test_pause_that_was_resumed_holds_nothing_in_any_order_of_the_files(service: Service, tmp_path: Path) -> None:
     service.owe("ann")
     service.back_up()
