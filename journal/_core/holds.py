@@ -96,7 +96,10 @@ def _check_order(ctx: Context, lost_events: list[tuple[str, int]], reader: Reade
 
 
 def _reached_sequence(reader: Reader, stream: str) -> int:
-    """Return the sequence of a stream's last event, or its logged sequence if a gap in the logs makes that higher."""
+    """Return the sequence of a stream's last event, or its logged sequence if a gap in the logs makes that higher.
+
+    An event that arrived before the confirmation counts too, in which case one lost event can overtake another.
+    """
     (last,) = reader.get([STREAMS + stream.encode()])
     record = None if last is None else reader.read_records([last.position])[0].record
     if not isinstance(record, OperationRecord):  # The stream is new, or was reset or forgotten before the backup.
