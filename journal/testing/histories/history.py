@@ -1,0 +1,122 @@
+"""The state of one history: which surprises happen in it, and what there is to tell if it fails."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field
+from datetime import timedelta
+from typing import Any, Final, NoReturn, TypeVar
+
+from journal import Journal, Key
+from journal.testing.clock import ManualClock
+from journal.testing.timers import pass_time
+
+T = TypeVar("T")
+Plan = tuple[int, ...]
+
+MOMENT: Final = timedelta(seconds=1)
+"""The delay before an ordinary retry. It's too short to be worth a line in the story."""
+
+
+class MisuseError(TypeError):
+    """Raised for a mistake in the use of `explore`, which no history would help to explain."""
+
+
+@dataclass
+class History:
+    """One run of the scenario.
+
+    Attributes:
+        plan: The numbers of the surprises that happen, in ascending order.
+        is_last: Whether the plan has as many surprises as are allowed.
+        j: The journal, once it is open. With a `loop`, it's the `sync` of an `AsyncJournal`.
+        loop: The event loop of an async scenario. The work then runs in another thread.
+        offered: How many surprises have been possible so far.
+        taken: How many have happened.
+        next_numbers_from: The number of the first surprise that was possible after the last one had happened.
+        is_quiet: Whether surprises are turned off for now.
+        problem: The first exception that has to end the history, although the journal may have caught it.
+        names: A short name for the key of each effect and command.
+        called: The descriptions of the functions in `meanwhile` that were called.
+        accepted: Those of them that didn't raise `Refused`.
+        declinable: The names of the attempted effects that have `permanent` exceptions.
+        declined: Those of them that raised one.
+    """
+
+    plan: Plan
+    is_last: bool
+    clock: ManualClock = field(default_factory=ManualClock)
+    j: Journal = field(init=False)
+    loop: asyncio.AbstractEventLoop | None = None
+    offered: int = 0
+    taken: int = 0
+    next_numbers_from: int = 0
+    is_quiet: bool = False
+    problem: BaseException | None = None
+    names: dict[Key, str] = field(default_factory=dict)
+    called: set[str] = field(default_factory=set)
+    accepted: set[str] = field(default_factory=set)
+    declinable: set[str] = field(default_factory=set)
+    declined: set[str] = field(default_factory=set)
+    _lines: list[tuple[int, str]] = field(default_factory=list)
+
+    @property
+    def can_surprise(self) -> bool:
+        """Whether a surprise can happen now, in this history or in one with a longer plan."""
+        has_had_all = self.is_last and self.taken == len(self.plan)
+        return not has_had_all and not self.is_quiet
+
+    def choose(self, surprises: Mapping[T, str]) -> T | None:
+        """Give numbers to the surprises that are possible now, which map to descriptions. Return any planned one."""
+        if not self.can_surprise:
+            return None
+        numbered = list(enumerate(surprises, self.offered))
+        self.offered += len(numbered)
+        for number, surprise in numbered:
+            if number in self.plan:
+                self.say(surprises[surprise], mark="*")
+                self.taken += 1
+                self.next_numbers_from = self.offered
+                return surprise
+        return None
+
+    def fail(self, problem: BaseException) -> NoReturn:
+        """End the history from inside a callback, whose exception the journal would take for an ordinary failure."""
+        self.problem = self.problem or problem
+        raise problem
+
+    def call(self, function: Callable[..., Any], *arguments: object) -> Any:
+        """Call one of the application's functions, and wait for its result if it's async."""
+        result = function(*arguments)
+        if not inspect.isawaitable(result):
+            return result
+        if self.loop is None:
+            if inspect.iscoroutine(result):
+                result.close()
+            self.fail(MisuseError("your code is async, so make the scenario an `async def`, and await `work`."))
+        return asyncio.run_coroutine_threadsafe(_await(result), self.loop).result()
+
+    def wait(self, duration: timedelta) -> None:
+        """Let time pass, and fire the timers that become due."""
+        if duration < -timedelta(weeks=1):  # The journal would take this for a wrong clock, and hold the timer.
+            raise MisuseError("the clock has jumped far past a timer. Move it with pass_time(j, work.clock, duration).")
+        if duration > MOMENT:
+            self.say(f"The clock moves on by {duration}")
+        pass_time(self.j, self.clock, max(duration, timedelta(0)))
+
+    def say(self, line: str, mark: str = " ") -> None:
+        """Add a line to the story. The journal's position puts it in order with the events."""
+        self._lines.append((self.j.head(), f"{mark} {line}."))
+
+    def story(self) -> str:
+        """Return what has happened so far."""
+        events = [(event.position, f"  {event.data!r} is stored in {event.stream}.") for event in self.j.read()]
+        in_order = sorted([*events, *self._lines], key=lambda each: each[0])
+        without_repeats = dict.fromkeys(in_order)  # A retry that has stored nothing says the same things again.
+        return "The history, in which * marks a surprise:" + "".join(f"\n  {line}" for _, line in without_repeats)
+
+
+async def _await(awaitable: Awaitable[T]) -> T:
+    return await awaitable

@@ -1,0 +1,215 @@
+"""`Work` and `AsyncWork`, with which a scenario runs its consumers."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import timedelta
+from functools import partial
+from typing import Any, Final
+
+from journal import Accepted, Committed, Key, NotPerformed, Stop
+from journal.testing.clock import ManualClock
+from journal.testing.histories.history import MOMENT, History, MisuseError
+from journal.testing.histories.meanwhile import Meanwhile
+from journal.testing.histories.network import Effect, Network
+from journal.testing.histories.replays import Turn
+
+Intents = Callable[[Committed], object]
+
+_PATIENT_RETRIES: Final = 3
+"""How often an effect is retried before time passes or an operator steps in. That covers its lookup and its grace."""
+_RETRIES_MAX: Final = 8
+"""How often a stopped consumer is retried after the last surprise or new event."""
+_ROUNDS_MAX: Final = 200
+"""Far more retries, timers and chained events than one process needs."""
+
+
+class Work:
+    """Runs your consumers in a scenario of `explore`, which passes it as the second argument. It is provisional.
+
+    Attributes:
+        clock: The journal's clock. Give it to a fake whose keys expire.
+    """
+
+    def __init__(self, history: History) -> None:
+        self.clock: ManualClock = history.clock
+        self._worker = _Worker(history, Network(history))
+
+    def __call__(
+        self,
+        *intents: Intents,
+        meanwhile: Mapping[str, Any] | None = None,
+        duration: timedelta | None = None,
+    ) -> list[Key]:
+        """Run effects, retry them and fire timers until nothing is left to do. Then replay all events.
+
+        To take a step of your own halfway, such as an approval, call this before and after it with the same `intents`.
+
+        Args:
+            *intents: The `intents` function of each consumer.
+            meanwhile: Functions without arguments that may be called at any moment, by a description for the report.
+                Each is called at most once in a history, and may raise `Refused`. Use them for cancellations and
+                webhooks, and to change what a fake will answer. If you poll a provider, put that here too, because
+                nothing else calls it.
+            duration: Only wait for the timers that are due within this time. You need it if your timers recur. A long
+                failure can move the clock further.
+
+        Returns:
+            The keys of the effects for which a consumer had to wait for an operator, in all calls so far. That operator
+            finds out the truth, and resolves the effect. If your process should manage alone, write
+            `assert not work(...)`.
+        """
+        actions: object = {} if meanwhile is None else meanwhile
+        if not intents or not all(map(callable, intents)):
+            raise MisuseError("work() takes the `intents` function of each consumer, as in work(partial(intents, j)).")
+        if not isinstance(actions, Mapping) or not all(map(callable, actions.values())):
+            raise MisuseError(
+                "meanwhile must map descriptions to functions that haven't been called yet, as in "
+                '{"the customer cancels": partial(j.execute, cancel, "order-1", key="cancel")}.'
+            )
+        if not isinstance(duration, timedelta | None):
+            raise MisuseError(f"duration must be a timedelta, such as timedelta(days=3), not {duration!r}")
+        end = None if duration is None else self.clock.now + duration
+        return self._worker.run(intents, Meanwhile(self._worker.history, actions, end))
+
+
+class AsyncWork:
+    """The form of `Work` that an `async def` scenario gets. It is provisional.
+
+    Attributes:
+        clock: The journal's clock.
+    """
+
+    def __init__(self, history: History) -> None:
+        self.clock: ManualClock = history.clock
+        self._work = Work(history)
+
+    async def __call__(
+        self,
+        *intents: Intents,
+        meanwhile: Mapping[str, Any] | None = None,
+        duration: timedelta | None = None,
+    ) -> list[Key]:
+        """Do what `Work` does. Your functions may be plain or async, and the async ones run on the scenario's loop."""
+        return await asyncio.to_thread(self._work, *intents, meanwhile=meanwhile, duration=duration)
+
+
+@dataclass
+class _Worker:
+    """Plays the consumers and their operator.
+
+    Attributes:
+        paths: The `Turn.known_path` for each consumer's number and event's position.
+        resolved: The keys of the effects that the operator has resolved.
+    """
+
+    history: History
+    network: Network
+    paths: defaultdict[tuple[int, int], list[Key]] = field(default_factory=lambda: defaultdict(list))
+    resolved: list[Key] = field(default_factory=list)
+
+    def run(self, consumers: Sequence[Intents], meanwhile: Meanwhile) -> list[Key]:
+        """Do all the work, and check that a replay adds nothing to it."""
+        history = self.history
+        meanwhile.interrupt("before the worker starts")
+        _check_not_stuck(self._settle(consumers, meanwhile))
+
+        head = history.j.head()
+        history.is_quiet = True
+        _check_not_stuck(self._recover(consumers, meanwhile, is_replay=True))
+        history.is_quiet = False
+        for event in history.j.read(after=head):
+            raise AssertionError(f"a replay has stored {event.data!r} again. Store it with an `Execute`.")
+        return list(self.resolved)
+
+    def _settle(self, consumers: Sequence[Intents], meanwhile: Meanwhile) -> list[Stop | Exception]:
+        """Work, retry and let time pass until nothing changes. Return why any consumers are still stopped."""
+        history = self.history
+        retries, taken = 0, history.taken
+        for _ in range(_ROUNDS_MAX):
+            head = history.j.head()
+            stops = self._recover(consumers, meanwhile)
+            if history.taken > taken:
+                retries, taken = 0, history.taken
+            if list(history.j.read(after=head, limit=1)):
+                retries = 0
+            elif stops and retries < _RETRIES_MAX:
+                retries += 1
+                for stop in stops:
+                    self._prepare_retry(stop, retries)
+            elif not meanwhile.interrupt("while the worker is idle", is_idle=True):
+                timer = meanwhile.next_timer()
+                if timer is None:
+                    return stops
+                history.wait(timer.at - history.clock.now)
+                retries = 0
+                meanwhile.interrupt("just after that", is_idle=True)
+        raise MisuseError(
+            f"the work hasn't ended after {_ROUNDS_MAX} rounds. If your timers recur, pass a short `duration` to "
+            "`work`. Otherwise, check that your events don't keep causing each other."
+        )
+
+    def _recover(
+        self, consumers: Sequence[Intents], meanwhile: Meanwhile, *, is_replay: bool = False
+    ) -> list[Stop | Exception]:
+        """Let each consumer run until it stops or has caught up, and return why any have stopped."""
+        history = self.history
+        stops: list[Stop | Exception] = []
+        for number, intents in enumerate(consumers):
+            recover = partial(history.j.recover, intents=partial(self._take_turn, number, intents, meanwhile))
+            stop: Stop | Exception | None
+            try:
+                settled = recover(0) if is_replay else recover(f"consumer-{number + 1}", start="beginning")
+                stop = settled.stopped
+            except Exception as error:  # noqa: BLE001 - a consumer would retry the event
+                stop = error
+                if history.problem is None:
+                    history.say(f"The consumer fails with {type(error).__name__}")
+            if history.problem is not None:
+                raise history.problem
+            if stop is not None:
+                stops.append(stop)
+        return stops
+
+    def _take_turn(self, number: int, intents: Intents, meanwhile: Meanwhile, event: Committed) -> Any:
+        turn = Turn(self.history, self.network, meanwhile, event, self.paths[number, event.position])
+        return turn.watch(intents, event)
+
+    def _prepare_retry(self, stop: Stop | Exception, retries: int) -> None:
+        """Do what would happen before a consumer's next retry: time passes, or an operator steps in."""
+        history = self.history
+        if not isinstance(stop, Stop) or stop.key not in self.network.effects:
+            history.wait(MOMENT)
+            return
+        effect = self.network.effects[stop.key]
+        stays_unresolved = stop.reason == "unresolved" and retries >= _PATIENT_RETRIES and not effect.awaits_lookup
+        if stop.reason == "uncertain":
+            self._resolve(effect)
+        elif effect.intent.give_up_after and retries == _PATIENT_RETRIES:
+            history.wait(effect.intent.give_up_after)
+        elif stop.retry_at is not None:
+            history.wait(stop.retry_at - history.clock.now)
+        elif stays_unresolved:
+            self._resolve(effect)
+        else:
+            history.wait(MOMENT)
+
+    def _resolve(self, effect: Effect) -> None:
+        """Resolve an effect as an operator would who has checked with the provider."""
+        j, key = self.history.j, effect.intent.key
+        self.history.say(f"An operator has to find out whether {self.history.names[key]} happened")
+        self.resolved.append(key)
+        outcome = Accepted(effect.results[-1]) if effect.results else NotPerformed("the provider has no such request")
+        record = j.get_effect(key)
+        position = None if record is None else record.position
+        j.admin.resolve(key, outcome, actor="explore", reason="asked the provider", expected_position=position)
+
+
+def _check_not_stuck(stops: list[Stop | Exception]) -> None:
+    for stop in stops:
+        cause = stop.error if isinstance(stop, Stop) else stop
+        text = str(stop) if isinstance(stop, Stop) else f"{type(stop).__name__}: {stop}"
+        raise AssertionError(f"a consumer is stuck: {text}") from cause
