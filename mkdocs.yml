@@ -91,7 +91,6 @@ nav:
       - guides/consumers.md
       - guides/sagas.md
       - guides/timers.md
-      - guides/wait-for-a-provider.md
       - guides/fan-out.md
       - guides/slow-effects.md
       - guides/unique-values.md

@@ -34,9 +34,9 @@ class Execute:
             raises `ValueError`. If two named consumers use one name for different commands, the second one stops.
         actor: The user or service that appends the command's events.
         on_refused: A function that returns what to run *instead of* the rest of the event if the command raises
-            `Refused`, for example a refund. It returns anything that `intents` may. The refusal is stored before the
-            function is called, and is final. Every replay of the event calls the function again, so it must return the
-            same items each time, and recovery stops at a stored refusal that has lost its `on_refused`.
+            `Refused`. It returns anything that `intents` may, such as `[]` to end the event. The refusal is stored
+            before the function is called, and is final. Every replay of the event calls the function again, so it must
+            return the same items each time, and recovery stops at a stored refusal that has lost its `on_refused`.
 
             The function takes a plain `Refused` with the stored text, from which secrets have been removed. It never
             gets your own subclass, because a replay couldn't recreate that.

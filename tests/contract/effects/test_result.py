@@ -145,6 +145,18 @@ def test_forgotten_effect_is_unresolved(j: Journal, clock: Clock) -> None:
         j.result(key)
 
 
+def test_result_of_a_business_key_outlives_its_event_and_stream(j: Journal, clock: Clock) -> None:
+    j.append("order-7", {}, op_id="order")
+    key = ("machine", "order-7")
+    j.recover("machines", intents=lambda _: [Intent(key, Stub("vm-7"), idempotent="forever")], start="beginning")
+    for _ in range(2):  # The stream goes one period after its event.
+        clock.advance(91 * 86_400 * 10**9)
+        j.store.forget_events("", older_than=timedelta(days=90), with_streams=True)
+
+    assert j.streams() == []
+    assert j.result(key) == "vm-7"
+
+
 def test_pruned_result_raises_pruned_error(j: Journal) -> None:
     succeed(j)
     j.store.prune_effects(older_than=timedelta(0))

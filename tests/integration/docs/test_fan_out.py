@@ -1,6 +1,7 @@
-"""Run the batch of payouts from the guide to multi-step effects."""
+"""Run the batch of payouts from the guide to fanning out."""
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from unittest.mock import Mock
@@ -8,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 import journal
-from journal.testing import crash_points
+from journal.testing import Work, crash_points, explore
 from tests.integration.docs.listings import listings
 from tests.integration.docs.pages import edit
 
@@ -36,7 +37,8 @@ def test_batch_finishes_once(
 ) -> None:
     assert pay(list(sellers), new_journal_location(), concurrency=8) == [dict.fromkeys(sellers, "paid")]
 
-    assert import_module("payouts").bank.deliveries() == {("payout", "batch-1", seller): 1 for seller in sellers}
+    expected = {("payout", f"payout/batch-1/{seller}"): 1 for seller in sellers}
+    assert import_module("payouts").bank.deliveries() == expected
     assert capfd.readouterr().out.count("summary:") == 1
 
 
@@ -59,6 +61,55 @@ def test_batch_with_a_failed_payout_finishes_only_with_the_handler(has_handler: 
     payouts.bank.deliver = Mock(side_effect=[payouts.AccountClosed, "receipt"])
 
     assert pay(["ann", "bob"]) == finished
+
+
+class Bank:
+    """Pays a seller, unless they have closed their account."""
+
+    def __init__(self) -> None:
+        self.paid: list[str] = []
+        self.closed: set[str] = set()
+
+    def deliver(self, key: tuple[str, str]) -> str:
+        seller = seller_of(key)
+        if seller in self.closed:
+            raise import_module("payouts").AccountClosed
+        self.paid.append(seller)
+        return "receipt"
+
+    def find(self, key: tuple[str, str]) -> str:
+        if seller_of(key) not in self.paid:
+            raise journal.NotPerformed
+        return "receipt"
+
+
+def seller_of(key: tuple[str, str]) -> str:
+    _, stream = key
+    return stream.removeprefix("payout/batch-1/")
+
+
+def test_every_history_pays_each_seller_at_most_once_and_reports_the_truth(
+    monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
+    batches = import_module("batches")
+    payouts = import_module("payouts")
+    sellers = ["ann", "bob"]
+
+    def scenario(j: journal.Journal, work: Work) -> None:
+        bank = Bank()
+        monkeypatch.setattr(payouts, "bank", bank)
+        meanwhile = {f"{seller} closes the account": partial(bank.closed.add, seller) for seller in sellers}
+        j.execute(batches.start, "batch-1", sellers, key="batch-1")
+
+        assert not work(payouts.payouts, meanwhile=meanwhile)
+
+        outcomes = {seller: "paid" if seller in bank.paid else "failed" for seller in sellers}
+        assert [event.data for event in j.read("batch-1", types=batches.Finished)] == [batches.Finished(outcomes)]
+        assert len(bank.paid) == len(set(bank.paid))
+        assert set(bank.paid) | bank.closed == set(sellers)
+        assert capfd.readouterr().out in ("", f"summary: {outcomes}\n")  # A timeout may lose the summary.
+
+    explore(scenario, events=batches.Event, state=batches.state)
 
 
 @pytest.mark.not_on("darwin", "win32", reason="the scenario inherits the guide's modules through a fork")
