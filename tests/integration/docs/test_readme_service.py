@@ -7,13 +7,15 @@ import signal
 import subprocess
 import sys
 import types
+from collections.abc import Iterator
 from datetime import timedelta
 from functools import partial
 
 import pytest
 
 import journal
-from journal.testing import FakeProvider, ManualClock
+from journal import Key, NotPerformed
+from journal.testing import FakeProvider, ManualClock, pass_time
 from tests.integration.docs.pages import ROOT, edit, write_files
 from tests.integration.docs.processes import WAIT_SECONDS, serve
 from tests.support import cli
@@ -70,23 +72,73 @@ def test_other_kind_of_event_is_not_charged() -> None:
     assert python("shop.py") == "charges: 1\n"
 
 
-@pytest.mark.parametrize("minutes, last_step", [(14, "charge"), (16, "release")])
-def test_booking_is_charged_before_its_deadline_and_released_after_it(
-    minutes: int, last_step: str, monkeypatch: pytest.MonkeyPatch
+@pytest.fixture
+def booking(monkeypatch: pytest.MonkeyPatch) -> types.ModuleType:
+    module = types.ModuleType("booking")
+    monkeypatch.setitem(sys.modules, "booking", module)
+    exec(pathlib.Path("booking.py").read_text(encoding="utf-8"), vars(module))
+    return module
+
+
+@pytest.mark.parametrize(
+    "error, is_charged, minutes, steps",
+    [
+        (NotPerformed, False, 14, ["reserve", "charge"]),
+        (NotPerformed, False, 16, ["reserve", "release"]),
+        (ConnectionError, False, 16, ["reserve", "release"]),
+        (TimeoutError, True, 16, ["reserve", "charge"]),
+    ],
+)
+def test_seat_is_only_released_if_its_charge_has_not_happened_by_the_deadline(
+    booking: types.ModuleType, error: type[Exception], is_charged: bool, minutes: int, steps: list[str]
 ) -> None:
-    booking = types.ModuleType("booking")
-    monkeypatch.setitem(sys.modules, "booking", booking)
-    exec(pathlib.Path("booking.py").read_text(encoding="utf-8"), vars(booking))
-    clock = ManualClock()
+    shop, clock = FakeProvider(proves_absence=True), ManualClock()
+
+    def intents(event: journal.Committed) -> Iterator[journal.Intent]:
+        for intent in booking.steps(j, shop, event):
+            if intent.key == ("charge", "trip-1") and j.get_effect(intent.key) is None:
+                shop.fail_next(error, is_done=is_charged)
+            yield intent
+
     with journal.open(":memory:", clock=clock) as j:
         j.execute(booking.book, "trip-1", key="request-1")
-        clock.advance(timedelta(minutes=minutes))
+        assert j.recover("trips", intents=intents).stopped
+        pass_time(j, clock, timedelta(minutes=minutes))
 
-        settled = j.recover(0, intents=partial(booking.steps, j))
+        assert not j.recover("trips", intents=intents).stopped
 
-        event = next(j.read("trip-1"))
-    assert settled.stopped is None
-    assert booking.provider.deliveries() == {event.effect_key("seat"): 1, event.effect_key(last_step): 1}
+    assert shop.deliveries() == {(step, "trip-1"): 1 for step in steps}
+
+
+@pytest.mark.parametrize("error, is_released", [(NotPerformed, True), (ConnectionRefusedError, False)])
+def test_seat_is_only_released_during_an_outage_if_the_request_never_left(
+    booking: types.ModuleType, error: type[Exception], is_released: bool
+) -> None:
+    class ShopWithoutBank(FakeProvider):
+        def deliver(self, key: Key) -> str:
+            if key == ("charge", "trip-1"):
+                raise error("the bank is down")
+            return super().deliver(key)
+
+        def find(self, key: Key) -> str | None:
+            raise ConnectionRefusedError("the bank is down")
+
+    shop, clock = ShopWithoutBank(), ManualClock()
+    with journal.open(":memory:", clock=clock) as j:
+        j.execute(booking.book, "trip-1", key="request-1")
+        for _ in range(6):
+            j.recover("trips", intents=partial(booking.steps, j, shop))
+            pass_time(j, clock, timedelta(hours=1))
+
+    assert (("release", "trip-1") in shop.deliveries()) == is_released
+
+
+def test_test_of_the_booking_fails_if_a_paid_seat_is_released() -> None:
+    edit("booking.py", ' and not has_happened("charge")', "")
+
+    done = subprocess.run([sys.executable, "-m", "pytest", "test_booking.py"], capture_output=True, check=False)
+
+    assert b"release trip-1 returns" in done.stdout
 
 
 def test_server_ends_with_its_consumer() -> None:

@@ -1,4 +1,4 @@
-"""The crash test in the guide to testing catches the mistake that the guide suggests trying."""
+"""The tests in the guide to testing catch the mistake that the guide suggests trying."""
 
 import pathlib
 import subprocess
@@ -6,13 +6,15 @@ import sys
 
 import pytest
 
-from tests.integration.docs.pages import ROOT, edit, write_files
+from tests.integration.docs.pages import ROOT, check_output, edit, read_blocks, write_files
+
+GUIDE = ROOT / "docs/guides/testing.md"
 
 
 @pytest.mark.slow
 def test_crash_test_fails_without_the_lookup(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    write_files(ROOT / "docs/guides/testing.md")
+    write_files(GUIDE)
     edit("orders.py", "reconcile=lambda: bank.find(key),", "")
     command = [sys.executable, "-m", "pytest", "-q", "--tb=short", "test_crashes.py"]
 
@@ -20,3 +22,16 @@ def test_crash_test_fails_without_the_lookup(tmp_path: pathlib.Path, monkeypatch
         subprocess.check_output(command, text=True, timeout=120)
 
     assert "duplicate" in failure.value.output
+
+
+def test_report_of_explore_is_the_one_in_the_guide(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    write_files(GUIDE)
+    edit("orders.py", "reconcile=lambda: bank.find(key),", "")
+    (shown,) = [block for block in read_blocks(GUIDE) if block.language == "text"]
+    command = [sys.executable, "-m", "pytest", "-q", "--tb=native", "test_histories.py"]
+
+    with pytest.raises(subprocess.CalledProcessError) as failure:
+        subprocess.check_output(command, text=True, timeout=120)
+
+    check_output(shown, f"...{shown.text}...", failure.value.output)
