@@ -40,9 +40,9 @@ class History:
         problem: The first exception that has to end the history, although the journal may have caught it.
         names: A short name for the key of each effect and command.
         called: The descriptions of the functions in `meanwhile` that were called.
-        accepted: Those of them that didn't raise `Refused`.
+        accepted: Those that didn't raise `Refused`. All histories share this set.
         declinable: The names of the attempted effects that have `permanent` exceptions.
-        declined: Those of them that raised one.
+        declined: Those that raised one. All histories share this set.
     """
 
     plan: Plan

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import partial
@@ -29,10 +29,10 @@ class Effect:
     """The truth about one effect, of which the journal only knows a part.
 
     Attributes:
-        intent: The application's own intent, at its latest attempt.
+        intent: The application's own intent, at its first attempt.
         results: What the provider has answered each time that it succeeded.
-        is_down: Whether all further attempts fail.
-        awaits_lookup: Whether it has a lookup, which hasn't answered since the latest attempt or its own latest call.
+        is_down: Whether its attempts fail until its `give_up_after` has passed.
+        awaits_lookup: Whether it has a lookup, which hasn't answered since the latest attempt.
     """
 
     intent: Intent
@@ -66,13 +66,14 @@ class Network:
         effect.awaits_lookup = callable(intent.reconcile)
         if intent.permanent:
             self.history.declinable.add(name)
+        permanent = tuple(intent.permanent) if isinstance(intent.permanent, Iterable) else intent.permanent
         fault = self._choose_fault(effect, name)
         try:
             if fault is None:
                 return self._send(effect, intent, name)
             if fault is Fault.LOST_RESPONSE:
                 self._send(effect, intent, f"Unknown to the journal, {name}")
-        except intent.permanent:
+        except permanent:
             self.history.declined.add(name)
             if fault is None:  # A decline can be lost like any other response.
                 raise
@@ -100,7 +101,6 @@ class Network:
     def _look_up(self, intent: Intent, reconcile: Callable[[], object]) -> object:
         subject = f"the lookup of {self.history.names[intent.key]}"
         effect = self.effects.setdefault(intent.key, Effect(intent))
-        effect.awaits_lookup = True
         if self.history.choose({True: f"{subject} fails"}):
             raise ConnectionError("the lookup fails")
         result = self._call_and_tell(reconcile, subject)

@@ -111,7 +111,7 @@ def explore(scenario: Scenario, /, *, surprises: int = 2, **options: Any) -> Non
 
 @dataclass
 class _Search:
-    """One call of `explore`. The collections add up the attributes of `History` that have the same names."""
+    """One call of `explore`. The collections are those of `History`, for all histories so far."""
 
     scenario: Any
     surprises: int
@@ -141,7 +141,7 @@ class _Search:
 
     def _run_plan(self, plan: Plan) -> list[Plan]:
         """Run one history, and return the plans that add a later surprise to it."""
-        history = History(plan, is_last=len(plan) == self.surprises)
+        history = History(plan, is_last=len(plan) == self.surprises, accepted=self.accepted, declined=self.declined)
         if inspect.iscoroutinefunction(self.scenario):
             _check_no_running_loop()
             asyncio.run(self._run_async_scenario(history))
@@ -151,8 +151,6 @@ class _Search:
             raise ValueError(_NOT_REPEATABLE)
 
         self.called |= history.called
-        self.accepted |= history.accepted
-        self.declined |= history.declined
         if not history.is_last:  # Otherwise, no surprise is left that could cause a decline.
             self.declinable.update(history.declinable)
         return [(*plan, number) for number in range(history.next_numbers_from, history.offered)]

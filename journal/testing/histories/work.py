@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import timedelta
@@ -22,7 +22,7 @@ Intents = Callable[[Committed], object]
 _PATIENT_RETRIES: Final = 3
 """How often an effect is retried before time passes or an operator steps in. That covers its lookup and its grace."""
 _RETRIES_MAX: Final = 8
-"""How often a stopped consumer is retried after the last surprise or new event."""
+"""How often a consumer is retried at one effect, after the last surprise or new event."""
 _ROUNDS_MAX: Final = 200
 """Far more retries, timers and chained events than one process needs."""
 
@@ -50,12 +50,12 @@ class Work:
 
         Args:
             *intents: The `intents` function of each consumer.
-            meanwhile: Functions without arguments that may be called at any moment, by a description for the report.
+            meanwhile: Functions without arguments that may interrupt the work, by a description for the report.
                 Each is called at most once in a history, and may raise `Refused`. Use them for cancellations and
                 webhooks, and to change what a fake will answer. If you poll a provider, put that here too, because
                 nothing else calls it.
-            duration: Only wait for the timers that are due within this time. You need it if your timers recur. A long
-                failure can move the clock further.
+            duration: Only wait for the timers that are due within this time. You need it if your timers recur. Later
+                timers don't become due as a surprise either, but a long failure can move the clock further.
 
         Returns:
             The keys of the effects for which a consumer had to wait for an operator, in all calls so far. That operator
@@ -128,24 +128,24 @@ class _Worker:
     def _settle(self, consumers: Sequence[Intents], meanwhile: Meanwhile) -> list[Stop | Exception]:
         """Work, retry and let time pass until nothing changes. Return why any consumers are still stopped."""
         history = self.history
-        retries, taken = 0, history.taken
+        # Each effect gets its own retries, which start afresh after a surprise.
+        retries: Counter[tuple[int, Key | None]] = Counter()
         for _ in range(_ROUNDS_MAX):
             head = history.j.head()
             stops = self._recover(consumers, meanwhile)
-            if history.taken > taken:
-                retries, taken = 0, history.taken
+            places = [(history.taken, stop.key if isinstance(stop, Stop) else None) for stop in stops]
             if list(history.j.read(after=head, limit=1)):
-                retries = 0
-            elif stops and retries < _RETRIES_MAX:
-                retries += 1
-                for stop in stops:
-                    self._prepare_retry(stop, retries)
+                retries.clear()
+            elif any(retries[place] < _RETRIES_MAX for place in places):
+                retries.update(places)
+                for stop, place in zip(stops, places, strict=True):
+                    self._prepare_retry(stop, retries[place])
             elif not meanwhile.interrupt("while the worker is idle", is_idle=True):
                 timer = meanwhile.next_timer()
                 if timer is None:
                     return stops
                 history.wait(timer.at - history.clock.now)
-                retries = 0
+                retries.clear()
                 meanwhile.interrupt("just after that", is_idle=True)
         raise MisuseError(
             f"the work hasn't ended after {_ROUNDS_MAX} rounds. If your timers recur, pass a short `duration` to "
@@ -160,18 +160,16 @@ class _Worker:
         stops: list[Stop | Exception] = []
         for number, intents in enumerate(consumers):
             recover = partial(history.j.recover, intents=partial(self._take_turn, number, intents, meanwhile))
-            stop: Stop | Exception | None
             try:
                 settled = recover(0) if is_replay else recover(f"consumer-{number + 1}", start="beginning")
-                stop = settled.stopped
+                if settled.stopped is not None:
+                    stops.append(settled.stopped)
             except Exception as error:  # noqa: BLE001 - a consumer would retry the event
-                stop = error
+                stops.append(error)
                 if history.problem is None:
                     history.say(f"The consumer fails with {type(error).__name__}")
             if history.problem is not None:
                 raise history.problem
-            if stop is not None:
-                stops.append(stop)
         return stops
 
     def _take_turn(self, number: int, intents: Intents, meanwhile: Meanwhile, event: Committed) -> Any:
@@ -185,6 +183,8 @@ class _Worker:
             history.wait(MOMENT)
             return
         effect = self.network.effects[stop.key]
+        if retries > _PATIENT_RETRIES:  # Its `give_up_after` has passed, and an endless outage would be unfair.
+            effect.is_down = False
         stays_unresolved = stop.reason == "unresolved" and retries >= _PATIENT_RETRIES and not effect.awaits_lookup
         if stop.reason == "uncertain":
             self._resolve(effect)

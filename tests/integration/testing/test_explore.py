@@ -385,6 +385,40 @@ def test_fake_that_stays_down_is_waited_out_if_the_effect_gives_up_after_a_while
     explore(scenario, surprises=1)
 
 
+def test_each_effect_gets_its_own_retries() -> None:
+    def scenario(j: Journal, work: Work) -> None:
+        throttled: set[int] = set()
+
+        def send(number: int) -> None:
+            if number not in throttled:
+                throttled.add(number)
+                raise RetryAfter(1)
+
+        place(j)
+        assert not work(lambda _: [Intent(("mail", number), partial(send, number)) for number in range(9)])
+
+    explore(scenario, surprises=1)
+
+
+def test_outage_ends_for_an_effect_that_has_to_be_repeated_before_it_can_give_up() -> None:
+    def scenario(j: Journal, work: Work) -> None:
+        intents = charging(idempotent="forever", reconcile="repeat", give_up_after=timedelta(hours=1))
+        place(j)
+        assert not work(partial(intents, Bank(work.clock)))
+
+    explore(scenario)
+
+
+def test_permanent_exceptions_may_be_a_list() -> None:
+    def scenario(j: Journal, work: Work) -> None:
+        bank = Bank(work.clock)
+        bank.decline()
+        place(j)
+        assert not work(partial(charging(reconcile="lookup", permanent=[Declined]), bank))
+
+    explore(scenario, surprises=1)
+
+
 def test_two_consumers_and_a_step_of_the_scenario_pass() -> None:
     def scenario(j: Journal, work: Work) -> None:
         bank = Bank(work.clock)
