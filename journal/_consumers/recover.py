@@ -63,11 +63,10 @@ def prepare_options(ctx: requests.Context, options: WalkOptions[Committed]) -> W
         ordered_by = partial(_ordering_key, ctx, ordered_by)
     elif ordered_by not in ("stream", None):
         raise ValueError(f"ordered_by must be 'stream', None or a function of the event, not {ordered_by!r:.80}")
-    intents = _unless_imported(options.intents)
     return msgspec.structs.replace(
         options,
         stream=stream,
-        intents=intents,
+        intents=_unless_imported(options.intents),
         ordered_by=ordered_by,
         is_wait=is_refused_by_hold,
         is_async=ctx.is_async,

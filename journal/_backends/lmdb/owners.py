@@ -28,9 +28,13 @@ def claim(descriptor: int) -> tuple[int, OwnerRow]:
         # The ID is also a file offset, which is a signed 64-bit integer.
         owner = _FIRST_ID + (int.from_bytes(os.urandom(8)) >> 3)
     boot, namespace = processes.process_scope()
-    started = processes.process_start(pid) or 0
     return owner, OwnerRow(
-        pid=pid, started=started, boot=boot, namespace=namespace, lock_inode=os.fstat(descriptor).st_ino, level=LEVEL
+        pid=pid,
+        started=processes.process_start(pid) or 0,
+        boot=boot,
+        namespace=namespace,
+        lock_inode=os.fstat(descriptor).st_ino,
+        level=LEVEL,
     )
 
 

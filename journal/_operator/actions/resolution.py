@@ -273,7 +273,6 @@ def _clear_tombstone(encoded_key: bytes, reason: str, now: int, reader: Reader, 
     # Another process may have cleared the key since we saw the tombstone, and may be running the effect again. Write
     # nothing in that case, or we would mark its new attempt as cleared.
     for row in filter(None, reader.get(row_keys(encoded_key)[1:2])):
-        guarantee = row.record.guarantee
         write = tombstones.remove_key(row, now)
         write.records = [
             StoredEffectEvent(
@@ -283,7 +282,7 @@ def _clear_tombstone(encoded_key: bytes, reason: str, now: int, reader: Reader, 
                 previous=0,
                 first_at=now,
                 attempts=0,
-                guarantee=guarantee,
+                guarantee=row.record.guarantee,
                 owner=0,
                 reason=reason,
             ),
