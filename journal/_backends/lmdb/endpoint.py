@@ -35,11 +35,11 @@ from journal.errors import JournalBusyError
 from journal.values import Finding
 
 
+@dataclass(eq=False)
 class LmdbEndpoint:
     """Implements `Endpoint`."""
 
-    def __init__(self, directory: str) -> None:
-        self.location = directory
+    location: str
 
     @cached_property
     def _store(self) -> _MovingStore:

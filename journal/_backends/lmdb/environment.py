@@ -294,11 +294,9 @@ class Environment:
 def open_private(path: str, *, readonly: bool = False, extra_bytes: int = 0) -> Iterator[Environment]:
     """Open an existing file that no other process is writing to. An empty file becomes an empty database."""
     environment = Environment(path, readonly=readonly, map_bytes=os.path.getsize(path) + extra_bytes + MAP_BYTES_MIN)
-    try:
+    with contextlib.closing(environment):
         environment.open()
         yield environment
-    finally:
-        environment.close()
     if system.MAP_SETS_FILE_SIZE and not readonly:
         os.truncate(path, max((meta.last_page + 1) * meta.page_bytes for meta in paths.read_metas(path)))
 

@@ -6,6 +6,7 @@ constant `VALID`, and checking a row needs no slicing.
 
 from __future__ import annotations
 
+import contextlib
 import struct
 from collections.abc import Iterable
 from typing import Any, Final
@@ -172,7 +173,7 @@ def decode_header(directory: str, value: bytes | None) -> Header:
     if value is None:
         found = "an LMDB database without a journal header"
     elif is_valid(HEADER_KEY, value):
-        try:
+        with contextlib.suppress(*DECODE_ERRORS):
             match msgspec.msgpack.decode(value[:-4]):
                 case [int(version), *_] if version != FORMAT_VERSION:
                     found = version
@@ -180,6 +181,4 @@ def decode_header(directory: str, value: bytes | None) -> Header:
                     raise UnsupportedFormatError(directory, version, FORMAT_VERSION, level=level)
                 case _:
                     return msgspec.msgpack.decode(value[:-4], type=Header)
-        except DECODE_ERRORS:
-            pass
     raise UnsupportedFormatError(directory, found, FORMAT_VERSION)
