@@ -9,7 +9,7 @@ import threading
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
-from typing import Any, NoReturn, TypeVar, cast
+from typing import Any, NoReturn, cast
 
 import msgspec
 
@@ -17,13 +17,12 @@ from journal import _storage
 from journal._backends.rewrites import Rewrites, read_plan
 from journal._format.records import LogRecord, OperationRecord
 from journal._format.tables import index_changes, tag_rows
+from journal._support.generics import Method
 from journal.errors import JournalClosedError
 from journal.values import Finding
 
-_Method = TypeVar("_Method", bound=Callable[..., Any])
 
-
-def _atomic(method: _Method) -> _Method:
+def _atomic(method: Method) -> Method:
     """Make a method of `MemoryStore` hold the store's lock, and raise `JournalClosedError` if the store is closed."""
 
     def locked(store: MemoryStore, *arguments: Any, **options: Any) -> Any:
@@ -32,7 +31,7 @@ def _atomic(method: _Method) -> _Method:
         with store.lock:
             return method(store, *arguments, **options)
 
-    return cast("_Method", locked)
+    return cast("Method", locked)
 
 
 class MemoryStore(_storage.Store):

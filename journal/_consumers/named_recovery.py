@@ -6,8 +6,7 @@ import contextlib
 import functools
 import inspect
 import math
-from collections.abc import Callable
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from msgspec.structs import replace
 
@@ -26,6 +25,7 @@ from journal._log import outbox
 from journal._log.hooks import Hooks
 from journal._log.reading import Scan
 from journal._log.restores import surviving_cursor
+from journal._support.generics import Method
 from journal._timers import permission, polling
 from journal.errors import CompactedCursorError
 from journal.values import Committed
@@ -36,7 +36,6 @@ from recovery.source import WalkOptions
 _SLEEP_SECONDS_MIN: Final = 0.05
 """Each sleep uses up some of `max_sleep`, so that the call ends even if `retry_at` is always in the past."""
 _HISTORY_TABLES: Final = (_storage.CURSORS, CURSOR_ACTIONS, _storage.EFFECTS, _storage.OPEN, _storage.PRUNED)
-_Method = TypeVar("_Method", bound=Callable[..., Any])
 
 
 def recover(
@@ -74,7 +73,7 @@ def recover(
     return _Recovery(ctx, hooks, from_cursor, options, start, seconds).catch_up(deadline)
 
 
-def explains_missing_cursor(method: _Method) -> _Method:
+def explains_missing_cursor(method: Method) -> Method:
     """Make a `recover` method take a missing `from_cursor` as `None`, which `recover` above rejects with advice.
 
     Python's own error only asks for an argument, and the obvious one to add is 0. Type checkers and `inspect.signature`
@@ -87,7 +86,7 @@ def explains_missing_cursor(method: _Method) -> _Method:
     async def call_async(self: object, from_cursor: object = None, *arguments: object, **options: object) -> Any:
         return await method(self, from_cursor, *arguments, **options)
 
-    return cast("_Method", functools.wraps(method)(call_async if inspect.iscoroutinefunction(method) else call))
+    return cast("Method", functools.wraps(method)(call_async if inspect.iscoroutinefunction(method) else call))
 
 
 def _has_history(reader: _storage.Reader) -> bool:

@@ -6,6 +6,7 @@ from journal._codec.text import one_line
 from journal._log.cursors import EFFECT_KINDS, READ_MODEL_KINDS, RECOVER_KIND
 from journal._operator.reports import labels
 from journal._operator.reports.cursor_advice import BREAKER_NOTICE, FIXABLE_REASONS, paragraphs_of
+from journal._operator.reports.cursor_failures import has_retry_loop
 from journal._operator.reports.cursors import consumer_state
 from journal._operator.reports.holds import RELEASE_WARNING, blocking_holds
 from journal._operator.reports.waiting import describe_blocked
@@ -77,7 +78,7 @@ def _describe_outcome(cursor: CursorStatus) -> str | None:
 
 def _describe_process(cursor: CursorStatus) -> str | None:
     """Name the process if the operator has to start it, restart it or read its log."""
-    if _has_retry_loop(cursor) and not cursor.is_running:
+    if has_retry_loop(cursor) and not cursor.is_running:
         return "not running"
     if cursor.pid and cursor.reason in ("hung", "crashing", "error"):
         return f"{cursor.host or 'localhost'}:{cursor.pid}"
@@ -119,7 +120,7 @@ def _print_retry_commands(report: Report, cursor: CursorStatus) -> None:
         print_paragraph("To resume it:", report.command("resume", cursor.name, "--reason fixed"))
     waiting = _waiting_event(cursor)
     retry = report.command("retry", cursor.name, str(waiting.position) if waiting else "")
-    can_retry = _has_retry_loop(cursor) and not cursor.is_paused
+    can_retry = has_retry_loop(cursor) and not cursor.is_paused
     if cursor.retry_at is not None:
         print_paragraph("To end the delay early:", f"{retry} --reason 'the limit was raised'")
     elif can_retry and cursor.reason == "changed":
@@ -184,10 +185,6 @@ def _print_failed_events(report: Report, cursor: CursorStatus) -> None:
         "The tries include lookups, which don't repeat the request. "
         "For the commands of another stream, pass its name to --stream."
     )
-
-
-def _has_retry_loop(cursor: CursorStatus) -> bool:
-    return cursor.kind not in (None, RECOVER_KIND)
 
 
 def _waiting_event(cursor: CursorStatus) -> WaitingEvent | None:
