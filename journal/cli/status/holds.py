@@ -28,8 +28,7 @@ def print_held(report: Report, status: Status) -> None:
     print_section(f"Held after the restore ({status.held_streams:,})")
     lacking = holds.list_lacking(report.store, report.limit)
     losses, is_cut = lacking
-    if losses:
-        print_losses(losses)
+    print_losses(losses)
     if is_cut and losses:
         print_text("... only the oldest are listed; pass --full to see all that is still lost")
     elif is_cut:
