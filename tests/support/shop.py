@@ -47,9 +47,12 @@ class Shop(Workers):
 
     def wait_until_idle(self) -> None:
         """Wait until the stored events have settled, except for the orders of "poison", whose charges keep failing."""
-        for event in list(self.journal.read()):
-            if event.data.get("customer") != "cus_poison":
-                self.journal.wait_for_cursor("orders", event.position, timeout=TIMEOUT_SECONDS, only=True)
+        position = 0
+        while events := list(self.journal.read(after=position)):  # A declined charge stores a further event.
+            for event in events:
+                if event.data.get("customer") != "cus_poison":
+                    self.journal.wait_for_cursor("orders", event.position, timeout=TIMEOUT_SECONDS, only=True)
+            position = events[-1].position
 
     def advance(self, duration: timedelta) -> None:
         """Advance the clock once the shop is idle, so that no request outlasts its grace period."""

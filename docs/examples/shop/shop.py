@@ -13,7 +13,14 @@ from fastapi import FastAPI
 from pydantic import BaseModel
 
 import journal
-from journal import Committed, Intent, Journal, NotPerformed
+from journal import (
+    Committed,
+    Execute,
+    Intent,
+    Journal,
+    NotPerformed,
+    Transaction,
+)
 from journal.contrib import smtp
 
 stripe.api_key = environ["STRIPE_KEY"]
@@ -28,25 +35,39 @@ class Order(BaseModel):
     cents: int
 
 
+class Declined(BaseModel):
+    order: Order
+
+
 class ReminderDue(BaseModel):
     order: Order
 
 
-def intents(j: Journal, event: Committed) -> Iterator[Intent]:
+Event = Order | Declined | ReminderDue
+
+
+def decline(tx: Transaction, stream: str, order: Order) -> None:
+    tx.append(stream, Declined(order=order))
+
+
+def intents(j: Journal, event: Committed) -> Iterator[Intent | Execute]:
     match event.data:
         case Order() as order:
+            ending = Execute(decline, event.stream, order, name="decline")
             yield Intent(
-                event.effect_key("charge"),
+                ("charge", event.stream),
                 run=partial(charge, order),
                 reconcile=partial(find_charge, order),
                 not_performed=stripe.InvalidRequestError,
                 permanent=stripe.CardError,
-                on_permanent_failure=lambda _: [mail(event, order, "declined")],
+                on_permanent_failure=lambda _: [ending],
             )
             yield mail(event, order, "receipt")
             reminder = ReminderDue(order=order)
             delay = timedelta(days=3)
             j.schedule(event.stream, reminder, op_id="reminder", after=delay)
+        case Declined(order=order):
+            yield mail(event, order, "declined")
         case ReminderDue(order=order):
             yield mail(event, order, "reminder")
 
@@ -73,7 +94,7 @@ def mail(event: Committed, order: Order, kind: str) -> Intent:
     message["To"] = order.email
     connect = partial(smtplib.SMTP, environ["SMTP_HOST"], timeout=30)
     return Intent(
-        event.effect_key(kind),
+        (kind, event.stream),
         run=partial(smtp.send, connect, message),
         idempotent=False,
         on_uncertain="continue",
@@ -84,7 +105,7 @@ def mail(event: Committed, order: Order, kind: str) -> Intent:
 async def lifespan(api: FastAPI) -> AsyncGenerator[None]:
     location = environ.get("JOURNAL_URL", "shop.journal")
     with (
-        journal.open(location, create=False, events=Order | ReminderDue) as j,
+        journal.open(location, create=False, events=Event) as j,
         j.consumer(
             "orders",
             intents=partial(intents, j),

@@ -35,7 +35,7 @@ def test_200_orders_survive_40_kills(tmp_path: Path) -> None:
         subjects = {"good": ["receipt", "reminder"], "declined": ["declined"], "poison": []}
         expected = {(order, subject) for order, customer in orders.items() for subject in subjects[customer]}
         missing = expected - set(mails)
-        uncertain = {(str(each.key[0]).removeprefix("order-"), each.key[-1]) for each in j.effects(phase="uncertain")}
+        uncertain = {(str(each.key[1]).removeprefix("order-"), each.key[0]) for each in j.effects(phase="uncertain")}
         found = sum(record.via == "reconcile" for record in j.effects(phase="accepted"))
 
         assert shop.kills == 40
