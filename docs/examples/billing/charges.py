@@ -53,6 +53,7 @@ def intents(j: Journal, event: Committed) -> Iterator[Intent | Execute]:
         customer,
         paid,
         name="pay",
+        # This is the charge's only refund. `Ended` must not refund it too.
         on_refused=lambda _: give_refund(j, customer, paid),
     )
 

@@ -74,6 +74,8 @@ async def take_payment(
         seat,
         Paid(booking=booking, charge=charge),
         name="sell",
+        # This is the charge's only refund, because a booking that never got
+        # the seat can't be cancelled.
         on_refused=lambda _: give_refund(j, seat, booking),
     )
 
