@@ -4,10 +4,12 @@ import contextlib
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from types import ModuleType
+from typing import Any
 
 import pytest
 
-from tests.integration.docs.pages import ROOT, write_files
+from tests.integration.docs.pages import ROOT, read_blocks, write_files
 
 
 @contextlib.contextmanager
@@ -25,6 +27,18 @@ def listings(page: str, directory: Path) -> Iterator[None]:
         finally:
             for name in names:
                 sys.modules.pop(name, None)
+
+
+def run_until_defined(page: str, name: str) -> Any:
+    """Run the untitled blocks of a page under `docs` until one defines `name`, and return them as a module."""
+    module = ModuleType("__main__")
+    for block in read_blocks(ROOT / "docs" / page):
+        is_part_of_script = block.language == "python" and not block.title and not block.no_run
+        if is_part_of_script:
+            exec(compile("\n" * block.line + block.text, block.page, "exec"), vars(module))
+        if hasattr(module, name):
+            return module
+    raise AssertionError(f"{page} doesn't define {name}")
 
 
 def extend(name: str, text: str) -> None:
