@@ -112,6 +112,8 @@ class History:
 
     def story(self) -> str:
         """Return what has happened so far."""
+        if not self.offered and not self._lines:
+            return "No work has been done. Check that the scenario stores an event in `j`, and calls or awaits `work`."
         events = [(event.position, f"  {event.data!r} is stored in {event.stream}.") for event in self.j.read()]
         in_order = sorted([*events, *self._lines], key=lambda each: each[0])
         without_repeats = dict.fromkeys(in_order)  # A retry that has stored nothing says the same things again.

@@ -19,7 +19,7 @@ import journal
 from journal.testing.histories.history import History, MisuseError, Plan
 from journal.testing.histories.work import AsyncWork, Work
 
-Scenario = Callable[[Any, Any], object]
+__tracebackhide__ = True  # In pytest's report, the frames of the search would bury the history.
 
 _DEFAULT_OPTIONS: Final = {
     "logger": structlog.wrap_logger(None, wrapper_class=structlog.make_filtering_bound_logger("critical")).bind(),
@@ -34,7 +34,7 @@ _NOT_REPEATABLE: Final = (
 )
 
 
-def explore(scenario: Scenario, /, *, surprises: int = 2, **options: Any) -> None:
+def explore(scenario: Callable[[Any, Any], object], /, *, surprises: int = 2, **options: Any) -> None:
     """Run a test once for each way in which a few things can go wrong, and report the simplest one that fails.
 
     This function is provisional.
@@ -125,7 +125,10 @@ class _Search:
         """Run all plans with one surprise before any with two, so that the first failure is one of the simplest."""
         plans = self._run_plan(())
         if not plans:
-            raise ValueError("nothing can go wrong in this scenario. Store an event, and then call or await `work`.")
+            raise ValueError(
+                "nothing can go wrong in this scenario. Store an event, and then call or await `work`. If your "
+                "process has no effects or timers, give `work` something to do in `meanwhile`."
+            )
         try:
             is_repeatable = self._run_plan(()) == plans
         except AssertionError:

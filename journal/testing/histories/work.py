@@ -114,7 +114,7 @@ class _Worker:
     def run(self, consumers: Sequence[Intents], meanwhile: Meanwhile) -> list[Key]:
         """Do all the work, and check that a replay adds nothing to it."""
         history = self.history
-        meanwhile.interrupt("before the worker starts")
+        meanwhile.interrupt("before `work` starts")
         _check_not_stuck(self._settle(consumers, meanwhile))
 
         head = history.j.head()

@@ -113,7 +113,7 @@ def test_undo_is_stuck_if_it_asks_about_a_step_that_never_ran() -> None:
     report = failure_of_the_guides_test()
 
     assert "a consumer is stuck: EffectUnresolvedError" in report
-    assert "* the customer cancels before the worker starts" in report
+    assert "* the customer cancels before `work` starts" in report
 
 
 class Order:

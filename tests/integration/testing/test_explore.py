@@ -148,7 +148,7 @@ def test_report_of_a_double_refund_tells_the_simplest_history() -> None:
         """
 The history, in which * marks a surprise:
     'placed' is stored in order-1.
-  * the customer cancels before the worker starts.
+  * the customer cancels before `work` starts.
     'cancelled' is stored in order-1.
     charge order-1 returns '"charge" #1'.
     The command confirm is refused.
@@ -218,7 +218,7 @@ def test_decline_that_is_not_permanent_leaves_the_consumer_stuck() -> None:
     report = report_of(paying_once(charging(reconcile="lookup")), state=ORDERS)
 
     assert report.startswith("a consumer is stuck: ")
-    assert "* the card is blocked before the worker starts." in report
+    assert "* the card is blocked before `work` starts." in report
 
 
 def test_lookup_that_takes_an_outage_for_absence_is_found() -> None:
@@ -549,6 +549,7 @@ def jump_past_a_timer(j: Journal, work: Work, intents: Any) -> None:
     "use, error, advice",
     [
         (lambda j, work, intents: None, ValueError, "call or await `work`"),
+        (lambda j, work, intents: raising(AssertionError())(), AssertionError, "calls or awaits `work`"),
         (lambda j, work, intents: work(), TypeError, r"as in work\(partial"),
         (lambda j, work, intents: work([intents]), TypeError, r"as in work\(partial"),
         (lambda j, work, intents: work(intents, meanwhile=[print]), TypeError, "must map descriptions"),
