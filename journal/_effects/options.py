@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import msgspec
 
-from journal._core.validation import check_choice, exception_types, nanoseconds
+from journal._core.validation import check_choice, check_timedelta, exception_types, nanoseconds
 from journal._effects.evidence import may_be_permanent
 from journal._format.records import AT_MOST_ONCE, IDEMPOTENT, Guarantee
 from journal._support.sizes import RECONCILE_TIMEOUT_SECONDS
@@ -140,8 +140,7 @@ def _window(idempotent: Any) -> int:
 
 
 def _period(give_up_after: Any) -> int:
-    if not isinstance(give_up_after, timedelta):  # A number could be meant as attempts, seconds or days.
-        raise TypeError(f"give_up_after must be a timedelta, such as timedelta(days=3), not {give_up_after!r}")
+    check_timedelta(give_up_after, "give_up_after", "days=3")
     return nanoseconds(to_seconds(give_up_after, "give_up_after", allow_zero=False))
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from datetime import timedelta
 from functools import partial
 from typing import Any, Final
 
@@ -11,7 +10,7 @@ from journal import _storage
 from journal._consumers.progress import lag
 from journal._consumers.repairs import cursor_actions
 from journal._core import requests
-from journal._core.validation import check_function, nanoseconds
+from journal._core.validation import check_function, check_timedelta, nanoseconds
 from journal._effects import reading as effect_reading
 from journal._format.records import ACCEPTED, CLEARED, PrunedRecord, StepRecord, StoredEffectEvent
 from journal._log.cursors import SavedCursor, read_cursors
@@ -28,8 +27,7 @@ PRUNE_EVENTS_MAX: Final = 1_024
 
 def prune_effects(ctx: requests.Context, older_than: Any, keep: Any) -> requests.Steps[int]:
     """Prune old accepted effects and steps, and return their number. Also remove the history of old cleared keys."""
-    if not isinstance(older_than, timedelta):  # A number that was meant as days would delete nearly everything.
-        raise TypeError(f"older_than must be a timedelta, such as timedelta(days=30), not {older_than!r}")
+    check_timedelta(older_than, "older_than", "days=30")
     period_ns = nanoseconds(to_seconds(older_than, "older_than"))
     settled_before = ctx.now() - period_ns + 1  # This includes a record whose age is exactly `older_than`.
     if keep is not None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import datetime, timedelta
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -10,6 +9,7 @@ from msgspec.structs import replace
 from journal import _storage
 from journal._codec.keys import check_name, encode_key
 from journal._core.rows import get_all
+from journal._core.validation import check_datetime, check_timedelta
 from journal._effects.steps import step_row_keys
 from journal._format.records import TimerRow
 from journal._log.append import encode_operation
@@ -150,15 +150,10 @@ def due_time(now: int, at: object, after: object) -> int:
     if (at is None) == (after is None):
         raise TypeError("schedule() needs exactly one of at= and after=, as in after=timedelta(minutes=15)")
     if at is None:
-        if not isinstance(after, timedelta):
-            raise TypeError(f"after must be a timedelta, such as timedelta(minutes=15), not {after!r:.80}")
+        check_timedelta(after, "after", "minutes=15")
         due = now + to_nanoseconds(after)
     else:
-        if not isinstance(at, datetime):
-            raise TypeError(f"at must be a datetime with a time zone, not {at!r:.80}")
-        if at.utcoffset() is None:
-            raise ValueError(f"at must have a time zone, but {at!r} has none. Add one, such as tzinfo=UTC.")
-        due = to_nanoseconds(at)
+        due = check_datetime(at, "at")
     if not 0 <= due < 2**63:
         option = f"after={after!r}" if at is None else f"at={at!r}"
         raise ValueError(f"a timer must be due between the years 1970 and 2262, which {option} is not")
