@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import timedelta
 from typing import Any, Final, NoReturn, TypeVar
@@ -96,7 +96,8 @@ class History:
             if inspect.iscoroutine(result):
                 result.close()
             self.fail(MisuseError("your code is async, so make the scenario an `async def`, and await `work`."))
-        return asyncio.run_coroutine_threadsafe(_await(result), self.loop).result()
+        # Without a timeout, `wait_for` only turns any awaitable into a coroutine.
+        return asyncio.run_coroutine_threadsafe(asyncio.wait_for(result, None), self.loop).result()
 
     def wait(self, duration: timedelta) -> None:
         """Let time pass, and fire the timers that become due."""
@@ -118,7 +119,3 @@ class History:
         in_order = sorted([*events, *self._lines], key=lambda each: each[0])
         without_repeats = dict.fromkeys(in_order)  # A retry that has stored nothing says the same things again.
         return "The history, in which * marks a surprise:" + "".join(f"\n  {line}" for _, line in without_repeats)
-
-
-async def _await(awaitable: Awaitable[T]) -> T:
-    return await awaitable
