@@ -9,7 +9,7 @@ import contextlib
 import re
 import sys
 from collections.abc import AsyncIterator, Iterator, Sequence
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, cast
 
 from journal._support import django_connections
 from journal._support.imports import is_instance
@@ -200,8 +200,7 @@ class _AsyncSqlAlchemy:
             yield
 
     async def execute(self, statement: str, **parameters: object) -> Rows:
-        rows: Rows = await self._target.run_sync(lambda _: self._inner.execute(statement, **parameters))
-        return rows
+        return cast("Rows", await self._target.run_sync(lambda _: self._inner.execute(statement, **parameters)))
 
     def in_transaction(self) -> bool:
         return self._inner.in_transaction()
