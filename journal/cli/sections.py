@@ -12,14 +12,13 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from journal._support.redaction import escape
-from journal.cli.tables import Prose, wrap
+from journal.cli.tables import INDENT, Prose, wrap
 
 Facts = Mapping[str, str | None]
 """Values by their labels. An empty value is left out, and only `Prose` is wrapped."""
 
 _COLUMNS_MAX: Final = 80
 """Longer lines are hard to read, even in a wide window."""
-_INDENT: Final = "  "
 _COMMAND_INDENT: Final = "      "
 _LABEL_COLUMNS: Final = 9
 
@@ -39,7 +38,7 @@ def print_facts(facts: Facts) -> None:
 
 def print_values(label: str, values: Iterable[str]) -> None:
     """Print a fact that has several values, one below the other."""
-    prefix = f"{_INDENT}{label + ':':{_LABEL_COLUMNS}} "
+    prefix = f"{INDENT}{label + ':':{_LABEL_COLUMNS}} "
     for value in values:
         if isinstance(value, Prose):
             print_wrapped(value, prefix)
@@ -56,7 +55,7 @@ def print_paragraph(text: str, *commands: str) -> None:
 
 def print_text(text: str, *commands: str) -> None:
     """Print a paragraph and its commands directly below the previous line, which is usually a title."""
-    print_wrapped(text, _INDENT)
+    print_wrapped(text, INDENT)
     for command in commands:
         print(_COMMAND_INDENT + escape(command))
 
@@ -64,7 +63,7 @@ def print_text(text: str, *commands: str) -> None:
 def print_steps(steps: Iterable[str]) -> None:
     """Print a numbered list."""
     for number, step in enumerate(steps, start=1):
-        print_wrapped(step, f"{_INDENT}{number}. ")
+        print_wrapped(step, f"{INDENT}{number}. ")
 
 
 def print_wrapped(text: str, prefix: str = "") -> None:

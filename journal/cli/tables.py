@@ -23,7 +23,7 @@ Row = dict[str, object]
 """The cells of a row by their column names. Only `Prose`, `Excerpt` and `ListCell` are ever split."""
 
 _GAP: Final = "  "
-_INDENT: Final = "  "
+INDENT: Final = "  "
 _PADDING_MAX: Final = 200
 """A cell that is wider does not widen its column in a pipe, or one huge value would multiply the output."""
 _EXCERPT_LINES_MAX: Final = 3
@@ -86,8 +86,8 @@ def _print_with_header(header: Row, rows: Sequence[Row], widths: dict[str, int],
             print()
         print(_align(row, kept))
         for name in moved:
-            for line in _labelled_lines(name, row[name], window - len(_INDENT)):
-                print(_INDENT + line)
+            for line in _labelled_lines(name, row[name], window - len(INDENT)):
+                print(INDENT + line)
 
 
 def _print_without_header(rows: Sequence[Row], widths: dict[str, int], window: int) -> None:
@@ -103,8 +103,8 @@ def _print_without_header(rows: Sequence[Row], widths: dict[str, int], window: i
                 print(" " * start + line)
         else:
             print(_align(row, leading))
-            for line in _split(row[last], window - len(_INDENT)):
-                print(_INDENT + line)
+            for line in _split(row[last], window - len(INDENT)):
+                print(INDENT + line)
 
 
 def _text(cell: object) -> str:
