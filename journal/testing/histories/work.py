@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
 from typing import Any, Final
@@ -36,7 +35,11 @@ class Work:
 
     def __init__(self, history: History) -> None:
         self.clock: ManualClock = history.clock
-        self._worker = _Worker(history, Network(history))
+        self._history = history
+        self._network = Network(history)
+        # The `Turn.known_path` for each consumer's number and event's position.
+        self._paths: defaultdict[tuple[int, int], list[Key]] = defaultdict(list)
+        self._resolved: list[Key] = []  # The effects that the operator has resolved.
 
     def __call__(
         self,
@@ -73,61 +76,22 @@ class Work:
         if not isinstance(duration, timedelta | None):
             raise MisuseError(f"duration must be a timedelta, such as timedelta(days=3), not {duration!r}")
         end = None if duration is None else self.clock.now + duration
-        return self._worker.run(intents, Meanwhile(self._worker.history, actions, end))
+        interruptions = Meanwhile(self._history, actions, end)
+        interruptions.interrupt("before `work` starts")
+        _check_not_stuck(self._settle(intents, interruptions))
 
-
-class AsyncWork:
-    """The form of `Work` that an `async def` scenario gets. It is provisional.
-
-    Attributes:
-        clock: The journal's clock.
-    """
-
-    def __init__(self, history: History) -> None:
-        self.clock: ManualClock = history.clock
-        self._work = Work(history)
-
-    async def __call__(
-        self,
-        *intents: Intents,
-        meanwhile: Mapping[str, Any] | None = None,
-        duration: timedelta | None = None,
-    ) -> list[Key]:
-        """Do what `Work` does. Your functions may be plain or async, and the async ones run on the scenario's loop."""
-        return await asyncio.to_thread(self._work, *intents, meanwhile=meanwhile, duration=duration)
-
-
-@dataclass
-class _Worker:
-    """Plays the consumers and their operator.
-
-    Attributes:
-        paths: The `Turn.known_path` for each consumer's number and event's position.
-        resolved: The keys of the effects that the operator has resolved.
-    """
-
-    history: History
-    network: Network
-    paths: defaultdict[tuple[int, int], list[Key]] = field(default_factory=lambda: defaultdict(list))
-    resolved: list[Key] = field(default_factory=list)
-
-    def run(self, consumers: Sequence[Intents], meanwhile: Meanwhile) -> list[Key]:
-        """Do all the work, and check that a replay adds nothing to it."""
-        history = self.history
-        meanwhile.interrupt("before `work` starts")
-        _check_not_stuck(self._settle(consumers, meanwhile))
-
-        head = history.j.head()
-        history.is_quiet = True
-        _check_not_stuck(self._recover(consumers, meanwhile, is_replay=True))
-        history.is_quiet = False
-        for event in history.j.read(after=head):
+        # A replay must add nothing to the work.
+        head = self._history.j.head()
+        self._history.is_quiet = True
+        _check_not_stuck(self._recover(intents, interruptions, is_replay=True))
+        self._history.is_quiet = False
+        for event in self._history.j.read(after=head):
             raise AssertionError(f"a replay has stored {event.data!r} again. Store it with an `Execute`.")
-        return list(self.resolved)
+        return list(self._resolved)
 
     def _settle(self, consumers: Sequence[Intents], meanwhile: Meanwhile) -> list[Stop | Exception]:
         """Work, retry and let time pass until nothing changes. Return why any consumers are still stopped."""
-        history = self.history
+        history = self._history
         # Each effect gets its own retries, which start afresh after a surprise.
         retries: Counter[tuple[int, Key | None]] = Counter()
         for _ in range(_ROUNDS_MAX):
@@ -156,7 +120,7 @@ class _Worker:
         self, consumers: Sequence[Intents], meanwhile: Meanwhile, *, is_replay: bool = False
     ) -> list[Stop | Exception]:
         """Let each consumer run until it stops or has caught up, and return why any have stopped."""
-        history = self.history
+        history = self._history
         stops: list[Stop | Exception] = []
         for number, intents in enumerate(consumers):
             recover = partial(history.j.recover, intents=partial(self._take_turn, number, intents, meanwhile))
@@ -173,16 +137,16 @@ class _Worker:
         return stops
 
     def _take_turn(self, number: int, intents: Intents, meanwhile: Meanwhile, event: Committed) -> Any:
-        turn = Turn(self.history, self.network, meanwhile, event, self.paths[number, event.position])
+        turn = Turn(self._history, self._network, meanwhile, event, self._paths[number, event.position])
         return turn.watch(intents, event)
 
     def _prepare_retry(self, stop: Stop | Exception, retries: int) -> None:
         """Do what would happen before a consumer's next retry: time passes, or an operator steps in."""
-        history = self.history
-        if not isinstance(stop, Stop) or stop.key not in self.network.effects:
+        history = self._history
+        if not isinstance(stop, Stop) or stop.key not in self._network.effects:
             history.wait(MOMENT)
             return
-        effect = self.network.effects[stop.key]
+        effect = self._network.effects[stop.key]
         if retries > _PATIENT_RETRIES:  # Its `give_up_after` has passed, and an endless outage would be unfair.
             effect.is_down = False
         stays_unresolved = stop.reason == "unresolved" and retries >= _PATIENT_RETRIES and not effect.awaits_lookup
@@ -199,13 +163,34 @@ class _Worker:
 
     def _resolve(self, effect: Effect) -> None:
         """Resolve an effect as an operator would who has checked with the provider."""
-        j, key = self.history.j, effect.intent.key
-        self.history.say(f"An operator has to find out whether {self.history.names[key]} happened")
-        self.resolved.append(key)
+        j, key = self._history.j, effect.intent.key
+        self._history.say(f"An operator has to find out whether {self._history.names[key]} happened")
+        self._resolved.append(key)
         outcome = Accepted(effect.results[-1]) if effect.results else NotPerformed("the provider has no such request")
         record = j.get_effect(key)
         position = None if record is None else record.position
         j.admin.resolve(key, outcome, actor="explore", reason="asked the provider", expected_position=position)
+
+
+class AsyncWork:
+    """The form of `Work` that an `async def` scenario gets. It is provisional.
+
+    Attributes:
+        clock: The journal's clock.
+    """
+
+    def __init__(self, history: History) -> None:
+        self.clock: ManualClock = history.clock
+        self._work = Work(history)
+
+    async def __call__(
+        self,
+        *intents: Intents,
+        meanwhile: Mapping[str, Any] | None = None,
+        duration: timedelta | None = None,
+    ) -> list[Key]:
+        """Do what `Work` does. Your functions may be plain or async, and the async ones run on the scenario's loop."""
+        return await asyncio.to_thread(self._work, *intents, meanwhile=meanwhile, duration=duration)
 
 
 def _check_not_stuck(stops: list[Stop | Exception]) -> None:
