@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 from typing import Final, Literal
 
-from journal._codec.payloads import ValueRejectedError
+from journal._codec.errors import ValueRejectedError
 from journal._core.requests import CallbackError, CallbackExit, Lease, Log, Steps
 from journal._effects import late_records, ledger
 from journal._effects.calls import EffectCall, Progress

@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from journal._codec.payloads import ValueRejectedError
+from journal._codec.errors import ValueRejectedError
 from journal._core.requests import (
     DeadlineError,
     Read,

@@ -8,8 +8,8 @@ from typing import Any, Final
 
 import msgspec
 
+from journal._codec.errors import ValueRejectedError
 from journal._codec.keys import encode_key
-from journal._codec.payloads import ValueRejectedError
 from journal._core.requests import Acquire, CallbackError, Context, Read, Run, Steps
 from journal._core.validation import check_function, describe_mistake
 from journal._effects.calls import load_result

@@ -12,8 +12,9 @@ from typing import Any
 import msgspec
 
 from journal._codec.encoding import encode_json
+from journal._codec.errors import TypeMismatchError
 from journal._codec.names import CLASS_FIELD, Name, Place
-from journal._codec.payloads import TypeMismatchError, decode_json
+from journal._codec.payloads import decode_json
 from journal._evolution.changes import Misreading
 from journal._evolution.history import EVENTS, ShapeHistory
 from journal._log.schemas import Schema

@@ -10,7 +10,8 @@ from typing import Final
 import msgspec
 
 from journal import _storage
-from journal._codec.payloads import TypeMismatchError, decode_json
+from journal._codec.errors import TypeMismatchError
+from journal._codec.payloads import decode_json
 from journal._evolution import nameless_events
 from journal._evolution.changes import ChangedDefault, Comparison, Misreading
 from journal._evolution.history import ShapeHistory, read_histories

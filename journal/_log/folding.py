@@ -15,8 +15,8 @@ from typing import Any, Final, Literal
 
 from msgspec.structs import replace
 
+from journal._codec.errors import ValueRejectedError
 from journal._codec.exactness import check_exact, check_no_constants, check_unshared
-from journal._codec.payloads import ValueRejectedError
 from journal._format.records import OperationRecord
 from journal._log.hooks import Aggregate, EventRef, Hooks, StreamState, invalid_operation
 from journal._log.schemas import decode_envelopes

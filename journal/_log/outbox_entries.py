@@ -16,9 +16,10 @@ from msgspec.structs import replace
 from journal import _storage
 from journal._codec.depth import check_json_depth
 from journal._codec.encoding import encode_json
+from journal._codec.errors import ValueRejectedError
 from journal._codec.keys import check_name
 from journal._codec.names import CLASS_FIELD, CLASS_FIELD_JSON
-from journal._codec.payloads import ValueRejectedError, decode_json
+from journal._codec.payloads import decode_json
 from journal._core.validation import check_time
 from journal._format.records import OutboxRow
 from journal._log.metadata import check_encoded

@@ -14,10 +14,10 @@ from typing import Any, Final
 import msgspec
 
 from journal._codec.encoding import encode_json
-from journal._codec.errors import AmbiguousClassError
+from journal._codec.errors import AmbiguousClassError, TypeMismatchError, ValueRejectedError
 from journal._codec.fields import lacks_field
 from journal._codec.names import CLASS_FIELD, Name, StoredNames, without_class_name
-from journal._codec.payloads import Codec, TypeMismatchError, ValueRejectedError, decode_json
+from journal._codec.payloads import Codec, decode_json
 from journal._codec.shapes import DeclaredShape, shapes_of
 from journal._support.marks import HAS_ADVICE, UNREADABLE_EVENT, add_mark
 from journal._support.redaction import error_text

@@ -13,10 +13,12 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from journal._codec.payloads import DIGEST_BYTES, TypeMismatchError, decode_json
+from journal._codec.errors import TypeMismatchError
+from journal._codec.payloads import decode_json
 from journal._core.requests import Read, Steps
 from journal._core.rows import pages
 from journal._core.validation import check_stream
+from journal._format.packing import DIGEST_BYTES
 from journal._format.records import OperationRecord, SnapshotRow
 from journal._log.folding import Folder, StateReplay
 from journal._log.hooks import Hooks, StreamState, run_hooks

@@ -17,7 +17,8 @@ import msgspec
 import pydantic
 import pytest
 
-from journal._codec.payloads import Codec, TypeMismatchError, ValueRejectedError
+from journal._codec.errors import TypeMismatchError, ValueRejectedError
+from journal._codec.payloads import Codec
 
 T = TypeVar("T")
 SECRET = "ann@example.com"

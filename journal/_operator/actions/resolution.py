@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from journal._codec.errors import ValueRejectedError
 from journal._codec.keys import encode_key
-from journal._codec.payloads import ValueRejectedError
 from journal._consumers.repairs import cursor_actions, resolutions
 from journal._core.requests import Acquire, Context, Read, Steps
 from journal._core.rows import combine

@@ -7,7 +7,8 @@ from typing import Any
 
 import msgspec
 
-from journal._codec.payloads import Codec, ValueRejectedError
+from journal._codec.errors import ValueRejectedError
+from journal._codec.payloads import Codec
 from journal._support.sizes import VALUE_BYTES_MAX
 
 # These limits make a delivery fit in an event, and its ID in an effect key.

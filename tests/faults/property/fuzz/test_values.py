@@ -16,7 +16,8 @@ import pydantic
 import pytest
 from hypothesis import event, example, given, strategies as st
 
-from journal._codec.payloads import Codec, TypeMismatchError, ValueRejectedError
+from journal._codec.errors import TypeMismatchError, ValueRejectedError
+from journal._codec.payloads import Codec
 from journal._support.sizes import VALUE_BYTES_MAX, VALUE_DEPTH_MAX
 
 
