@@ -121,6 +121,7 @@ nav:
       - operate/troubleshooting.md
       - operate/mirror.md
       - operate/back-up.md
+      - operate/restore.md
       - operate/retention.md
   - Reference:
       - Python API:

@@ -226,7 +226,7 @@ def has_event(j: journal.Journal, stream: str, op_id: str) -> bool:
 
 def read_checklist_commands() -> list[list[str]]:
     """Return the arguments of the commands in the checklist's code blocks, in order."""
-    page = (ROOT / "docs/operate/back-up.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/operate/restore.md").read_text(encoding="utf-8")
     _, _, rest = page.partition("\n## Checklist\n")
     checklist, _, _ = rest.partition("\n#")
     return [shlex.split(line)[1:] for line in checklist.splitlines() if line.startswith("    journal ")]
