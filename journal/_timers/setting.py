@@ -145,7 +145,7 @@ def encode_event(hooks: Hooks, stream: str, op_id: str, data: Any) -> bytes:
     return payload
 
 
-def due_time(now: int, at: object, after: object) -> int:
+def due_time(now: int, at: Any, after: Any) -> int:
     """Return the time that the options of `schedule` describe, in nanoseconds since the Unix epoch."""
     if (at is None) == (after is None):
         raise TypeError("schedule() needs exactly one of at= and after=, as in after=timedelta(minutes=15)")
