@@ -17,7 +17,7 @@ from recovery.requests import Block, Sleeper, Steps
 from recovery.scheduling.groups import Groups, OrderingGroup
 from recovery.scheduling.window import Window
 from recovery.settler import Settler
-from recovery.source import C, E, Source, WalkOptions, Work
+from recovery.source import C, E, EventWork, Source, WalkOptions
 from recovery.workers import Workers
 
 
@@ -35,11 +35,11 @@ class ConcurrentWalker(Generic[C, E]):
         self._options = options
         self._on_progress = on_progress
         self._halts = Halts()
-        self._window: Window[Work[C, E]] = Window(cursor, options.concurrency)
+        self._window: Window[EventWork[C, E]] = Window(cursor, options.concurrency)
         self._groups = Groups()
         self._settler = Settler(source, options, self._halts, self._halt_later_events)
-        self._workers: Workers[Work[C, E]] = Workers(self._halts)
-        self._page: deque[Work[C, E]] = deque()  # the events that were read, and are not in the window yet
+        self._workers: Workers[EventWork[C, E]] = Workers(self._halts)
+        self._page: deque[EventWork[C, E]] = deque()  # the events that were read, and are not in the window yet
         self._unkeyed: deque[int] = deque()  # the events without an ordering key that wait for all earlier ones
         self._has_added_all = False
 
@@ -96,7 +96,7 @@ class ConcurrentWalker(Generic[C, E]):
         self._window.keep(position, work, work.size_bytes)
         self._groups.add(position, work.ordering_key)
 
-    def _start(self, work: Work[C, E]) -> Steps[None]:
+    def _start(self, work: EventWork[C, E]) -> Steps[None]:
         """Run an event whose turn has come, here or in a worker."""
         position = work.committed.position
         is_unordered = work.order_error is not None  # A later event may belong to its group.
@@ -116,12 +116,12 @@ class ConcurrentWalker(Generic[C, E]):
         else:
             yield from self._end(work)
 
-    def _note_if_last(self, work: Work[C, E]) -> None:
+    def _note_if_last(self, work: EventWork[C, E]) -> None:
         is_last = self._window.has_one_event() and not self._page
         if is_last:
             self._source.note_last(work)
 
-    def _halt_later_events(self, work: Work[C, E], cause: Stop | BaseException) -> None:
+    def _halt_later_events(self, work: EventWork[C, E], cause: Stop | BaseException) -> None:
         self._halts.stop_after(work.committed.position, cause)
 
     def _wait(self) -> Steps[None]:
@@ -130,7 +130,7 @@ class ConcurrentWalker(Generic[C, E]):
         self._workers.wake_on_end(sleeper)
         yield Block(sleeper)
 
-    def _end(self, work: Work[C, E]) -> Steps[None]:
+    def _end(self, work: EventWork[C, E]) -> Steps[None]:
         """Count an event that has ended, and report the cursor if that has advanced."""
         window, position = self._window, work.committed.position
         if work.is_settled:  # Otherwise its group stays blocked.

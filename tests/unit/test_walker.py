@@ -12,7 +12,7 @@ from hypothesis import given, settings, strategies as st
 
 from recovery import Execute, Intent, Settled
 from recovery.requests import Block, Spawn, Steps
-from recovery.source import EffectEnding, Unsettled, WalkOptions, Work
+from recovery.source import EffectEnding, EventWork, Unsettled, WalkOptions
 from recovery.walker import walk
 
 T = TypeVar("T")
@@ -64,26 +64,26 @@ class FakeSource:
     pages: list[list[Order] | Exception]
     calls: list[str] = field(default_factory=list)
 
-    def read_page(self) -> Steps[list[Work[Order, FakeEffect]]]:
+    def read_page(self) -> Steps[list[EventWork[Order, FakeEffect]]]:
         page = self.pages.pop(0) if self.pages else []
         if isinstance(page, Exception):
             raise page
-        return done([Work(order) for order in page])
+        return done([EventWork(order) for order in page])
 
-    def prepare(self, item: Intent | Execute, work: Work[Order, FakeEffect]) -> FakeEffect:
+    def prepare(self, item: Intent | Execute, work: EventWork[Order, FakeEffect]) -> FakeEffect:
         assert isinstance(item, Intent)
         return FakeEffect(item, str(item.key).encode(), self.calls, is_accepted=item.request == "accepted")
 
     def prefetch(self, items: list[FakeEffect]) -> Steps[None]:
         return done(None)
 
-    def find_orphan(self, work: Work[Order, FakeEffect]) -> Steps[None]:
+    def find_orphan(self, work: EventWork[Order, FakeEffect]) -> Steps[None]:
         return done(None)
 
     def passes_logged(self, committed: object) -> bool:
         return False
 
-    def note_last(self, work: Work[Order, FakeEffect]) -> None:
+    def note_last(self, work: EventWork[Order, FakeEffect]) -> None:
         pass
 
     def log_dropped(self, effect: FakeEffect) -> Steps[None]:

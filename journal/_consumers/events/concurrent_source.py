@@ -13,11 +13,11 @@ from journal._core import requests
 from journal._log.hooks import Hooks
 from journal.errors import InvalidOperationError
 from journal.values import Committed
-from recovery.source import WalkOptions, Work
+from recovery.source import EventWork, WalkOptions
 
 
 class ConcurrentSource(JournalSource):
-    """Each event must get its `Work.fence` before it starts."""
+    """Each event must get its `EventWork.fence` before it starts."""
 
     _is_watched = True
 
@@ -43,9 +43,9 @@ class ConcurrentSource(JournalSource):
         work_items: list[ConsumerWork] = []
         for envelope in resolutions.readable_envelopes(reader, self._options.stream, positions):
             try:
-                work_items.append(Work(self._hooks.schema.decode_operation(envelope)))
+                work_items.append(EventWork(self._hooks.schema.decode_operation(envelope)))
             except InvalidOperationError as error:
-                work_items.append(Work(envelope, failure=error))
+                work_items.append(EventWork(envelope, failure=error))
         return work_items
 
     def read_in_turn(self, position: int, reader: _storage.Reader) -> ConsumerWork | None:

@@ -17,7 +17,7 @@ from journal._format import records
 from journal.values import Committed, EffectRecord
 from recovery import Intent
 from recovery.intents import StopReason
-from recovery.source import EffectEnding, Unsettled, Work
+from recovery.source import EffectEnding, EventWork, Unsettled
 
 _STOP_REASONS: Final[dict[type, StopReason]] = {
     errors.EffectFailedError: "failed",
@@ -110,7 +110,7 @@ class ConsumerEffect(msgspec.Struct):
 
 
 ConsumerItem = ConsumerEffect | ConsumerCommand
-ConsumerWork = Work[Committed, ConsumerItem]
+ConsumerWork = EventWork[Committed, ConsumerItem]
 
 
 def _is_permanent(record: object) -> bool:

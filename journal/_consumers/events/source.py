@@ -27,7 +27,7 @@ from journal._timers import polling
 from journal.values import Committed
 from recovery import Execute, Intent, Settled, Stop
 from recovery.intents import MASKED_TEXT
-from recovery.source import WalkOptions, Work
+from recovery.source import EventWork, WalkOptions
 
 
 class JournalSource:
@@ -160,7 +160,7 @@ class JournalSource:
             self._unfinished_keys = self._unfinished.read(self._options.stream, first, self.head, self._reader)
         work_items = []
         for event in page:
-            work: ConsumerWork = Work(
+            work: ConsumerWork = EventWork(
                 event,
                 unfinished=keys_of(event, self._unfinished_keys),
                 # An event that may have crashed the process must run alone, or the next crash would leave other
