@@ -18,6 +18,7 @@ class Case:
     has_key: bool = False
     key_expires: bool = False
     has_lookup: bool = False
+    proves_absence: bool = False
     forbids_repeat: bool = False
     dies_before_charge: bool = False
 
@@ -34,6 +35,12 @@ CASES = {
     "expired": Case("A key that expires before the restart", has_key=True, key_expires=True),
     "lookup": Case("No key, but a lookup", has_lookup=True),
     "before": Case("No key and no lookup, killed *before* the charge", dies_before_charge=True),
+    "missing": Case(
+        "A lookup that returns `None`, killed *before* the charge", has_lookup=True, dies_before_charge=True
+    ),
+    "absent": Case(
+        "The same, but the lookup raises `NotPerformed`", has_lookup=True, proves_absence=True, dies_before_charge=True
+    ),
 }
 
 

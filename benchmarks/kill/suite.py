@@ -22,7 +22,8 @@ NOTES = """
 *Uncertain* means that the journal does not know whether the charge happened, and that the order waits for an operator.
 An `Intent` that declares nothing is repeated with a warning. `idempotent` is an option of the journal only.
 A lookup asks the provider whether the charge exists. The journal calls it as `reconcile` after a crash, while the other
-libraries call it before every charge."""
+libraries call it before every charge. They charge whenever it finds nothing. The journal only does so if the lookup
+raises `NotPerformed`, and after a grace period, which is a minute by default and a second here."""
 
 
 def _run_service(arguments: list[str], *, expected_status: int) -> str:

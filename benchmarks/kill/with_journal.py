@@ -1,5 +1,6 @@
 """The charge as an `Intent` of `recover`."""
 
+import time
 from pathlib import Path
 from typing import Any
 
@@ -8,17 +9,22 @@ import msgspec
 import journal
 from benchmarks.kill.bank import ORDER, Bank, Case
 
+GRACE_SECONDS = 1
+"""How long the journal waits before it trusts a `NotPerformed`. The default is a minute."""
+
 
 class Placed(msgspec.Struct, tag=True):
     """The event of a new order."""
 
 
 def _declaration(case: Case) -> dict[str, Any]:
-    """Return the options that tell the journal whether the bank ignores duplicates."""
+    """Return the options that tell the journal when it may repeat a charge."""
     if case.has_key:
         return {"idempotent": case.key_seconds}
     if case.forbids_repeat:
         return {"idempotent": False}
+    if case.proves_absence:
+        return {"grace": GRACE_SECONDS}
     return {}
 
 
@@ -30,7 +36,10 @@ def serve(directory: Path, bank: Bank, *, is_restart: bool) -> str:
             return bank.charge(event.stream, idempotency_key=journal.current_attempt().idempotency_key)
 
         def find_charge() -> str | None:
-            return bank.find(event.stream)
+            receipt = bank.find(event.stream)
+            if receipt is None and bank.case.proves_absence:
+                raise journal.NotPerformed("the bank has no such charge")
+            return receipt
 
         lookup = find_charge if bank.case.has_lookup else None
         return [journal.Intent(event.effect_key("charge"), run=charge, reconcile=lookup, **_declaration(bank.case))]
@@ -39,4 +48,7 @@ def serve(directory: Path, bank: Bank, *, is_restart: bool) -> str:
         if not is_restart:
             j.append(ORDER, Placed(), op_id="request-1")
         settled = j.recover("payments", intents=payments)
+        if settled.stopped and bank.case.proves_absence:
+            time.sleep(GRACE_SECONDS)  # A consumer would wait and try again by itself.
+            settled = j.recover("payments", intents=payments)
     return settled.stopped.reason if settled.stopped else "done"

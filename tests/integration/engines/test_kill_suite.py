@@ -20,6 +20,8 @@ pytestmark = pytest.mark.not_on("darwin", "win32", reason="the benchmarks are fo
         ("expired", "1, uncertain | 2 | 2"),
         ("lookup", "1 | 1 | 1"),
         ("before", "1 | 1 | 1"),
+        ("missing", "0, uncertain | 1 | 1"),
+        ("absent", "1 | 1 | 1"),
     ],
 )
 def test_kill_gives_the_saved_counts(part: str, counts: str, tmp_path: Path) -> None:
