@@ -102,6 +102,12 @@ def test_ratios_for_a_lone_request_match() -> None:
     assert quotes("docs/start/comparison.md", one_process, two_processes)
 
 
+def test_comparison_quotes_the_spread_of_the_ratio_for_a_lone_request() -> None:
+    spread = table("benchmarks/results/latency/requests.md", "A lone request")[0][1]
+
+    assert quotes("docs/start/comparison.md", *NUMBER.findall(spread))
+
+
 @pytest.mark.parametrize(
     "part, column", [("regressions/recover", 3), ("regressions/calls", 3), ("scale/million", 2), ("scale/restore", 1)]
 )
@@ -134,11 +140,11 @@ def test_latency_beside_slow_effects_matches() -> None:
 def test_charges_after_a_kill_match() -> None:
     # test_readme_service.py checks the column for `idempotent=False`.
     results = [[cell.removesuffix(" (2 requests)") for cell in row[1:]] for row in saved("kill", "The charges")]
-    neither, _, key, expired_key, lookup, killed_before = results
+    neither, _, key, expired_key, lookup, *killed_before = results
     rows = [[cell.replace("*", "") for cell in row] for row in table("README.md", "## How it compares")]
     quoted = [[ours, theirs, theirs] for _, ours, _, theirs in rows]
 
-    assert quoted == [lookup, key, expired_key, neither, killed_before]
+    assert quoted == [lookup, key, expired_key, neither, *killed_before]
 
 
 def test_sustained_rate_matches() -> None:

@@ -38,6 +38,8 @@ asyncio.run(main())
 NO_LOOKUP = (", reconcile=find_charge", "")
 VALID_KEY = ('"bank.db"', '"bank.db", deduplicates=True')
 KILL_BEFORE = ("bank.deliver(key)", '"" if "CRASH" in os.environ else bank.deliver(key)')
+PROVES_ABSENCE = ('"bank.db"', '"bank.db", proves_absence=True')
+NO_GRACE = ("run=charge", "run=charge, grace=0")
 
 
 @pytest.fixture(autouse=True)
@@ -159,6 +161,8 @@ def test_server_ends_with_its_consumer() -> None:
         # A provider that has forgotten a key acts like one without keys.
         ("A key that|No key", [NO_LOOKUP]),
         ("Neither, and the process", [NO_LOOKUP, KILL_BEFORE]),
+        ("A lookup that returns", [KILL_BEFORE]),
+        ("The same, but the lookup raises", [KILL_BEFORE, PROVES_ABSENCE, NO_GRACE]),
     ],
 )
 def test_table_has_the_charges_with_idempotent_false(rows: str, changes: list[tuple[str, str]]) -> None:
