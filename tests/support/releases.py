@@ -16,6 +16,7 @@ from tests.support import postgres
 
 RELEASES = Path(__file__).parent.parent / "integration" / "releases"
 RELEASE_NAMES = sorted({archive.parent.name for archive in RELEASES.glob("v*/*.zip")})
+FIRST_STABLE = "v1.0.0"
 RC7 = "v1.0.0rc7-all"
 WITH_JOBS = "v1.0.0rc6-jobs"
 CONTINUED_RELEASES = [name for name in RELEASE_NAMES if name != WITH_JOBS]

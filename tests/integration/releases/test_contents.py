@@ -12,7 +12,7 @@ from journal._format.records import LogRecord, Phase, StoredEffectEvent, Submiss
 from journal._format.tables import DATA_TABLES, INDEX_TABLES
 from journal._storage import Reader, prefix_end
 from tests.support import postgres
-from tests.support.releases import CONTINUED_RELEASES, RELEASE_NAMES, STORES, archive_path, fixtures_of
+from tests.support.releases import CONTINUED_RELEASES, FIRST_STABLE, RELEASE_NAMES, STORES, archive_path, fixtures_of
 
 TABLES = DATA_TABLES | INDEX_TABLES
 POSTGRES_TABLES = {"outbox", "held", "refused"}
@@ -36,9 +36,12 @@ def tables_in(reader: Reader) -> set[str]:
 
 
 @pytest.mark.parametrize("store", [pytest.param(store, marks=getattr(pytest.mark, store)) for store in STORES])
-def test_fixtures_have_every_record_type_and_table(store: str, tmp_path: Path, request: pytest.FixtureRequest) -> None:
+@pytest.mark.parametrize("releases", [CONTINUED_RELEASES, [FIRST_STABLE]], ids=["all", FIRST_STABLE])
+def test_fixtures_have_every_record_type_and_table(
+    releases: list[str], store: str, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
     url = request.getfixturevalue("postgres_url") if store == "postgres" else None
-    fixtures = [fixture for release in CONTINUED_RELEASES for fixture in fixtures_of(release, store)]
+    fixtures = [fixture for release in releases for fixture in fixtures_of(release, store)]
     records = []
     tables = set()
 

@@ -14,6 +14,7 @@ from tests.integration.releases.edits import EDITS
 from tests.support import cli, models
 from tests.support.releases import (
     CONTINUED_RELEASES,
+    FIRST_STABLE,
     RC7,
     RELEASE_NAMES,
     RELEASES,
@@ -26,6 +27,7 @@ from tests.support.releases import (
 from tests.support.stubs import unused
 
 CHECKSUMS = {
+    "v1.0.0": "e1fa4e637fa57d3199f4d1c34faf7947e764622f0859e67392e69a4786e2beb2",
     "v1.0.0rc6-jobs": "b4089513db123a341d8a865fe22118f9393d394122014791591727c6379c2f45",
     "v1.0.0rc7": "816b0c958f5f2cd73dbd9d65b46875b363a9a145906ab07a0e2fdd06fff45414",
     "v1.0.0rc7-all": "3eebf817d3f3cc05101fa7667862d81a3809839ea2980e0a4877b500cf844290",
@@ -45,8 +47,13 @@ LOG_NAMES = ("json.log", "console.log", "key-value.log", "logfmt.log", "plain.lo
 
 
 @pytest.fixture(params=[pytest.param(store, marks=getattr(pytest.mark, store)) for store in STORES])
-def backed_up(request: pytest.FixtureRequest) -> Fixture:
-    return Fixture(RC7, "backed_up", request.param)
+def store(request: pytest.FixtureRequest) -> str:
+    return str(request.param)
+
+
+@pytest.fixture(params=[RC7, FIRST_STABLE])
+def backed_up(store: str, request: pytest.FixtureRequest) -> Fixture:
+    return Fixture(request.param, "backed_up", store)
 
 
 def new_location(fixture: Fixture, work: Path, request: pytest.FixtureRequest) -> str:
@@ -119,7 +126,6 @@ def test_journal_finishes_as_it_does_without_an_upgrade(
     run_command("store", "verify", location)
 
 
-@pytest.mark.parametrize("store", [pytest.param(store, marks=getattr(pytest.mark, store)) for store in STORES])
 def test_effect_without_a_period_becomes_uncertain_if_a_release_started_it_a_day_ago(
     store: str, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
@@ -140,7 +146,6 @@ def test_effect_without_a_period_becomes_uncertain_if_a_release_started_it_a_day
     assert len(uncertain) == len(payments) == 6
 
 
-@pytest.mark.parametrize("store", [pytest.param(store, marks=getattr(pytest.mark, store)) for store in STORES])
 def test_unsent_intent_that_a_release_committed_with_the_previous_event_runs_once(
     store: str, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
@@ -183,7 +188,6 @@ def test_backup_that_is_confirmed_with_the_logs_of_a_release_repeats_no_effect(
     assert requests_in(provider.read_bytes()) == requests_in(backed_up.read("provider-finished.jsonl"))
 
 
-@pytest.mark.parametrize("store", [pytest.param(store, marks=getattr(pytest.mark, store)) for store in STORES])
 def test_restore_repeats_no_effect_of_a_timer_or_a_handled_failure_that_a_release_has_logged(
     store: str, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
@@ -199,14 +203,14 @@ def test_restore_repeats_no_effect_of_a_timer_or_a_handled_failure_that_a_releas
     assert requests == requests_in(fixture.read("provider-finished.jsonl"))
 
 
-@pytest.mark.parametrize("store", [pytest.param(store, marks=getattr(pytest.mark, store)) for store in STORES])
-def test_restore_holds_the_stream_whose_parking_a_release_has_logged_as_a_skip(
-    store: str, tmp_path: Path, request: pytest.FixtureRequest
+@pytest.mark.parametrize("release, action", [("v1.0.0rc8-repairs", "skip"), (FIRST_STABLE, "park")])
+def test_restore_holds_the_stream_whose_parking_a_release_has_logged(
+    release: str, action: str, store: str, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
-    fixture = Fixture("v1.0.0rc8-repairs", "parked", store)
+    fixture = Fixture(release, "parked", store)
     location = new_location(fixture, tmp_path, request)
     log = restore_kept_backup(fixture, "old.log", location, tmp_path)
-    assert "action='skip'" in log.read_text()
+    assert f"action='{action}'" in log.read_text()
 
     run_command("audit", "logs", location, str(log), "--complete")
     run_command("store", "confirm-restored", location, "--logs", str(log), "--look-up-for", "0", "--reason", "restored")
