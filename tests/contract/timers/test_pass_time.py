@@ -68,6 +68,27 @@ def test_async_journal_needs_the_async_form(path: Any, clock: ManualClock) -> No
     assert len(handled) == 10
 
 
+def test_cancelling_the_async_form_cancels_each(clock: ManualClock) -> None:
+    async def main() -> None:
+        is_waiting, has_ended = asyncio.Event(), asyncio.Event()
+
+        async def hang() -> None:
+            is_waiting.set()
+            try:
+                await asyncio.Event().wait()
+            finally:
+                has_ended.set()
+
+        async with journal.open_async(":memory:", clock=clock) as j:
+            passing = asyncio.create_task(pass_time_async(j, clock, DAY, hang))
+            await is_waiting.wait()
+            passing.cancel()
+            await asyncio.wait([passing])
+            assert has_ended.is_set()
+
+    asyncio.run(main())
+
+
 def test_timer_that_cannot_fire_fails_the_test(clock: ManualClock) -> None:
     with journal.open(":memory:", state=ORDERS, clock=clock) as j:
         j.schedule("order-1", "expired", op_id="1", after=DAY)
