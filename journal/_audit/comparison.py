@@ -178,10 +178,9 @@ class LogAudit:
         self._excused_intents.discard(key)
 
     def _rows(self, path: Path, on_progress: Callable[[int], None]) -> Iterator[tuple[int, bytes]]:
-        journal_id = self._journal.journal_id
         for number, text in read_file(path, on_progress):
             try:
-                line = parse_line(text, journal_id, str(path), number)
+                line = parse_line(text, self._journal.journal_id, str(path), number)
             except (LookupError, ValueError, RecursionError):
                 problem = "cannot read this log line; it is incomplete or has an unsupported format"
                 self._report_unreadable_line(Discrepancy(None, problem, str(path), number))

@@ -7,13 +7,13 @@ import inspect
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import timedelta
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 from journal import Journal, Key
+from journal._support.generics import T
 from journal.testing.clock import ManualClock
 from journal.testing.timers import pass_time
 
-T = TypeVar("T")
 Plan = tuple[int, ...]
 
 MOMENT: Final = timedelta(seconds=1)
