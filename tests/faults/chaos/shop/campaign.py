@@ -37,7 +37,13 @@ SETTLE_SECONDS: Final = 60
 """After the last fault, how long to wait for the next request to finish. It only detects hangs."""
 
 UNHANDLED_REFUSAL: Final = f"Refused: {rentals.BUSY}"
-EXPECTED_ERRORS: Final = (*(error.__name__ for error in (*OUTAGE_ERRORS, PassingError)), UNHANDLED_REFUSAL)
+FAILED_RESEND: Final = "RuntimeError: the retry of this event has failed"
+"""A concurrent consumer logs this while it waits for the operator, who retries each resend that has failed."""
+EXPECTED_ERRORS: Final = (
+    *(error.__name__ for error in (*OUTAGE_ERRORS, PassingError)),
+    UNHANDLED_REFUSAL,
+    FAILED_RESEND,
+)
 STOPS: Final = ("recovery_stopped", "consumer_failed", "consumer_stuck")
 CURSORS: Final = {ledger.CURSOR: None, shop.CURSOR: None, **read_models.STREAMS}
 """The stream of each cursor, if it has one."""
