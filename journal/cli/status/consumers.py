@@ -150,7 +150,10 @@ def _print_park_command(report: Report, cursor: CursorStatus) -> None:
     if cursor.kind in EFFECT_KINDS:
         later = "resolve the effect" if cursor.may_have_happened else "run its remaining effects"
         park = report.command("park", cursor.name, f"{cursor.position} {options}")
-        print_paragraph(f"To park this event now and {later} later:", park)
+        print_paragraph(
+            f"To park this event now and {later} later (if it's a step of a saga, the undo will wait for it):",
+            park,
+        )
     else:
         print_paragraph(
             "To continue without this event's remaining effects, once your program reads the saved cursor again:",
