@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import dataclass, field
 from datetime import timedelta
 from typing import Any, Final, NoReturn
@@ -93,7 +93,7 @@ class History:
         if not inspect.isawaitable(result):
             return result
         if self.loop is None:
-            if inspect.iscoroutine(result):
+            if isinstance(result, Coroutine):  # Unlike `inspect.iscoroutine`, this includes the result of `anext`.
                 result.close()
             self.fail(MisuseError("your code is async, so make the scenario an `async def`, and await `work`."))
         # Without a timeout, `wait_for` only turns any awaitable into a coroutine.

@@ -1,6 +1,7 @@
 """`explore`. The tests of the guide to sagas also break each of that guide's rules, and check that it notices."""
 
 import asyncio
+import gc
 import itertools
 import re
 import sys
@@ -555,8 +556,6 @@ def jump_past_a_timer(j: Journal, work: Work, intents: Any) -> None:
         (lambda j, work, intents: work(intents, meanwhile=[print]), TypeError, "must map descriptions"),
         (lambda j, work, intents: work(intents, meanwhile={"a": j.head()}), TypeError, "haven't been called yet"),
         (lambda j, work, intents: work(intents, duration=60), TypeError, "such as timedelta"),
-        (lambda j, work, intents: work(async_intents), TypeError, "make the scenario an `async def`"),
-        (lambda j, work, intents: work(async_generator), TypeError, "make the scenario an `async def`"),
         (lambda j, work, intents: work(intents, meanwhile={"a": partial(asyncio.sleep, 0)}), TypeError, "`async def`"),
         (lambda j, work, intents: work(intents, meanwhile={"a": raising(Refused())}), ValueError, "always refused"),
         (recur, TypeError, "pass a short `duration`"),
@@ -570,6 +569,14 @@ def jump_past_a_timer(j: Journal, work: Work, intents: Any) -> None:
 def test_mistake_in_the_scenario_gets_advice(use: Any, error: type[Exception], advice: str) -> None:
     with pytest.raises(error, match=advice):
         explore(with_work(use), surprises=1)
+
+
+@pytest.mark.parametrize("asynchronous", [async_intents, async_generator])
+def test_async_intents_in_a_plain_scenario_get_advice_and_no_warning(asynchronous: Any) -> None:
+    with pytest.raises(TypeError, match="make the scenario an `async def`"):
+        explore(with_work(lambda j, work, _: work(asynchronous)), surprises=1)
+
+    gc.collect()  # Python warns about something that was never awaited only when it frees it.
 
 
 @pytest.mark.parametrize(

@@ -159,7 +159,7 @@ def test_proof_of_absence_rejects_requests_in_transit(monkeypatch: pytest.Monkey
 
 @pytest.mark.parametrize("now, error", [(10**18, TypeError), (datetime.fromisoformat("2027-01-31"), ValueError)])
 def test_clock_rejects_a_start_that_is_not_an_aware_datetime(now: Any, error: type[Exception]) -> None:
-    with pytest.raises(error, match=r"datetime\.now\(UTC\)"):
+    with pytest.raises(error, match=r"now.*time zone.*UTC"):
         ManualClock(now)
 
 
