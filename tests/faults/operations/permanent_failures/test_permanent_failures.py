@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from journal._effects import endings, ledger, outcomes
 from tests.faults.operations.permanent_failures.histories import VIOLATIONS, Result, Runner, explore
@@ -73,7 +72,7 @@ def test_permanent_failure_that_is_final_at_once_hides_a_charge(
 
     def fail_at_once(progress: Any, started: Any, reason: Any, error: Exception) -> Any:
         if reason == ledger.UNCONFIRMED:
-            progress.call.intent = replace(progress.call.intent, reconcile=None)
+            progress.call.lookup = None
             return outcomes.record_failure(progress, started, error)
         return release(progress, started, reason, error)
 
