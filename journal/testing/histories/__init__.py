@@ -11,5 +11,5 @@ surprise longer behaves in the same way up to that surprise. That is how the sea
     meanwhile  calls the test's own functions, and fires timers, in the middle of the work
     history    the state that the others share: the plan, the story so far, and the way to call the application
 
-These modules only use the journal's public API.
+These modules drive the journal only through its public API.
 """

@@ -11,6 +11,8 @@ from typing import Any, Final, NoReturn
 
 from journal import Journal, Key
 from journal._support.generics import T
+from journal._support.times import to_nanoseconds
+from journal._timers.rows import LATE_NS_MAX
 from journal.testing.clock import ManualClock
 from journal.testing.timers import pass_time
 
@@ -101,7 +103,7 @@ class History:
 
     def wait(self, duration: timedelta) -> None:
         """Let time pass, and fire the timers that become due."""
-        if duration < -timedelta(weeks=1):  # The journal would take this for a wrong clock, and hold the timer.
+        if to_nanoseconds(-duration) > LATE_NS_MAX:  # The journal would suspect a wrong clock, and hold the timer.
             raise MisuseError("the clock has jumped far past a timer. Move it with pass_time(j, work.clock, duration).")
         if duration > MOMENT:
             self.say(f"The clock moves on by {duration}")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import inspect
 import sys
 import time
@@ -146,7 +145,10 @@ class _Search:
         """Run one history, and return the plans that add a later surprise to it."""
         history = History(plan, is_last=len(plan) == self.surprises, accepted=self.accepted, declined=self.declined)
         if inspect.iscoroutinefunction(self.scenario):
-            _check_no_running_loop()
+            if asyncio._get_running_loop() is not None:  # noqa: SLF001 - exported by asyncio
+                raise MisuseError(
+                    "explore() starts its own event loop. Call it from a plain test function, not an async one."
+                )
             asyncio.run(self._run_async_scenario(history))
         else:
             self._run_plain_scenario(history)
@@ -174,12 +176,6 @@ class _Search:
                 await self.scenario(j, AsyncWork(history))
             except BaseException as error:  # noqa: BLE001 - raised with the story
                 _raise_with_story(error, await asyncio.to_thread(history.story))
-
-
-def _check_no_running_loop() -> None:
-    with contextlib.suppress(RuntimeError):
-        asyncio.get_running_loop()
-        raise MisuseError("explore() starts its own event loop. Call it from a plain test function, not an async one.")
 
 
 def _raise_with_story(error: BaseException, story: str) -> NoReturn:

@@ -85,8 +85,8 @@ class Work:
         self._history.is_quiet = True
         _check_not_stuck(self._recover(intents, interruptions, is_replay=True))
         self._history.is_quiet = False
-        for event in self._history.j.read(after=head):
-            raise AssertionError(f"a replay has stored {event.data!r} again. Store it with an `Execute`.")
+        if stored := list(self._history.j.read(after=head, limit=1)):
+            raise AssertionError(f"a replay has stored {stored[0].data!r} again. Store it with an `Execute`.")
         return list(self._resolved)
 
     def _settle(self, consumers: Sequence[Intents], meanwhile: Meanwhile) -> list[Stop | Exception]:
@@ -194,7 +194,9 @@ class AsyncWork:
 
 
 def _check_not_stuck(stops: list[Stop | Exception]) -> None:
-    for stop in stops:
-        cause = stop.error if isinstance(stop, Stop) else stop
-        text = str(stop) if isinstance(stop, Stop) else f"{type(stop).__name__}: {stop}"
-        raise AssertionError(f"a consumer is stuck: {text}") from cause
+    """Report the first consumer that has stopped, if there is one."""
+    match stops:
+        case [Stop() as stop, *_]:
+            raise AssertionError(f"a consumer is stuck: {stop}") from stop.error
+        case [Exception() as error, *_]:
+            raise AssertionError(f"a consumer is stuck: {type(error).__name__}: {error}") from error
