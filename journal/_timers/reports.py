@@ -78,6 +78,8 @@ def _first_in_queue(reader: Reader, queue: bytes, limit: int) -> list[TimerRow]:
 
 def _has_damaged_queue(reader: Reader) -> bool:
     """Look for a damaged row at the front of each queue, which is where it ends up once its timer is due."""
-    queues = (PENDING_TIMERS, FAILING_TIMERS, HELD_TIMERS)
-    fronts = (reader.scan(queue, _storage.prefix_end(queue), _storage.PAGE_RECORDS) for queue in queues)
-    return any(rows.is_damaged(row) for front in fronts for row in front)
+    for queue in (PENDING_TIMERS, FAILING_TIMERS, HELD_TIMERS):
+        front = reader.scan(queue, _storage.prefix_end(queue), _storage.PAGE_RECORDS)
+        if any(rows.is_damaged(row) for row in front):
+            return True
+    return False

@@ -68,10 +68,8 @@ def check_deadline(ctx: Context, hooks: Hooks, events: Sequence[NewOperation], d
         return ctx.monotonic() + ctx.wait_timeout
     if ctx.monotonic() < deadline:
         return deadline
-    reason = (
-        f"other processes keep reading tag {seen.required[lacking[0]].name!r}, which this one lacks or declares "
-        "differently"
-    )
+    name = seen.required[lacking[0]].name
+    reason = f"other processes keep reading tag {name!r}, which this one lacks or declares differently"
     raise JournalBusyError(ctx.store.location, None, reason, "pass the same tags=, events= and upcast= as they do")
 
 
