@@ -43,6 +43,11 @@ def place(customers, order):
     with ThreadPoolExecutor(len(customers)) as threads:
         return list(threads.map(request, customers))
 
+def overlap_calls(numbers):
+    with ThreadPoolExecutor(4) as threads:
+        for number in numbers:
+            list(threads.map(lambda j: j.admin.status(), [shards.journals[number]] * 8))
+
 def scrape():
     samples = [sample for family in registry.collect() for sample in family.samples]
     up = {sample.labels["path"][-1]: sample.value for sample in samples if sample.name == "journal_up"}
@@ -86,6 +91,18 @@ def connections(server: Cluster) -> int:
     return int(count)
 
 
+def overlap_calls_until(condition: Callable[[], bool], process: Interpreter) -> None:
+    """Create demand on the first server, because a handle only opens another connection when its statements overlap."""
+
+    def overlap_and_check() -> bool:
+        if condition():
+            return True
+        process.run("overlap_calls([0, 1])")
+        return False
+
+    wait_until(overlap_and_check, is_expensive=True)
+
+
 def place_orders(shards: Any, order: str) -> None:
     for customer in CUSTOMERS:
         shards.journal_of(customer).append(f"customer-{customer}", import_module("layout").Placed(100), op_id=order)
@@ -120,6 +137,7 @@ def test_outage_of_one_server_spares_other_customers_and_charges_each_order_once
             for process in (new, old):
                 assert all(process.evaluate(f"place({CUSTOMERS}, 'before')"))
                 process.run(f"place({CUSTOMERS}, 'during')")
+            overlap_calls_until(lambda: connections(first) > 2 * 5, new)
             assert 2 * 5 < connections(first) <= 2 * 2 * 5
 
             old.close()
