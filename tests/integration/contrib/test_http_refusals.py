@@ -98,6 +98,8 @@ def charge_and_ship(charge: Charge, _: object, **options: Any) -> list[Intent]:
         ([502, 404, 422, 200], "accepted"),
         ([400], "declined"),
         ([407, 200], "accepted"),
+        ([421, 423, 425, 200], "accepted"),
+        ([499, 200], "accepted"),
         ([403], "declined"),
         ([404], "declined"),
         ([429, 404], "declined"),
@@ -457,7 +459,7 @@ def test_repeat_that_was_turned_away_is_no_answer_without_the_helper(
 
 
 @on_lmdb
-@pytest.mark.parametrize("script", [[503, 402], [503, 422], [401]], ids=str)
+@pytest.mark.parametrize("script", [[503, 402], [503, 422], [401], [409]], ids=str)
 def test_own_exception_for_a_decline_is_final(j: Journal, server: Server, charge: Charge, script: list[Any]) -> None:
     shop = RepeatingShop(j, partial(declining_every_4xx, charge), Declined)
     server.script = list(script)
@@ -478,3 +480,80 @@ def test_only_a_402_answers_a_repeat_if_every_rejection_is_permanent(
     shop.work(calls=3)
 
     assert shop.undo.count == undo_count
+
+
+@on_lmdb
+def test_gateway_that_gives_up_on_a_performed_request_does_not_undo_the_order(
+    j: Journal, server: Server, charge: Charge
+) -> None:
+    shop = RepeatingShop(j, partial(declining_every_4xx, charge), Declined)
+    server.script = [499, 200]
+
+    shop.work(calls=2)
+
+    assert (j.result("charge"), shop.undo.count) == ("paid", 0)
+
+
+def raise_for_status(response: httpx.Response) -> None:
+    response.raise_for_status()
+
+
+class UnknownTransport(httpx.BaseTransport):
+    """Doesn't report its transmissions, and so may have retried."""
+
+    def handle_request(self, request: httpx.Request) -> httpx.Response:
+        return httpx.Response(409)
+
+
+@on_lmdb
+@pytest.mark.parametrize(
+    "options, undo_count",
+    [({"event_hooks": {"response": [raise_for_status]}}, 1), ({"transport": UnknownTransport()}, 0)],
+    ids=["hook", "unknown transport"],
+)
+def test_first_conflict_is_only_an_answer_if_the_helper_has_seen_every_transmission(
+    j: Journal, server: Server, options: dict[str, Any], undo_count: int
+) -> None:
+    def charge() -> str:
+        with httpx.Client(verify=TLS, trust_env=False, **options) as client:
+            return http.send(client, client.build_request("POST", server.url)).text
+
+    shop = RepeatingShop(j, partial(declining_every_4xx, charge), Declined)
+    server.script = [409]
+
+    shop.work(calls=1)
+
+    assert shop.undo.count == undo_count
+
+
+@on_lmdb
+def test_own_subclass_with_is_answer_ends_the_repeats(j: Journal, server: Server, charge: Charge) -> None:
+    class SoldOut(http.Rejected):
+        is_answer = True
+
+    def book() -> str:
+        try:
+            return charge()
+        except http.Rejected as error:
+            raise SoldOut("sold out", request=error.request, response=error.response) from error
+
+    shop = RepeatingShop(j, book, SoldOut)
+    server.script = [503, 422]
+
+    shop.work(calls=2)
+
+    assert shop.undo.count == 1
+
+
+@on_lmdb
+def test_throttle_from_the_helper_proves_that_nothing_happened(
+    j: Journal, server: Server, charge: Charge, clock: ManualClock
+) -> None:
+    shop = RepeatingShop(j, charge, http.Rejected)
+    server.script = [429]
+    shop.work(calls=1)
+    clock.advance(2 * DAY)  # An effect in doubt would now be uncertain, because its key has expired.
+
+    shop.work(calls=1)
+
+    assert j.result("charge") == "paid"

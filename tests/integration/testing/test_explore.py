@@ -222,6 +222,19 @@ def test_decline_that_is_not_permanent_leaves_the_consumer_stuck() -> None:
     assert "* the card is blocked before `work` starts." in report
 
 
+def test_history_says_why_a_decline_was_not_believed() -> None:
+    class SoldOut(Exception):
+        status_code = 409
+
+    def scenario(j: Journal, work: Work) -> None:
+        booking = Intent("book", raising(SoldOut()), idempotent=DAY, reconcile="repeat", permanent=SoldOut)
+        j.append("trip-1", "placed", op_id="place")
+        work(lambda _: [booking])
+
+    with pytest.raises(AssertionError, match=r"doesn't believe that book has failed .*status 409.*is_answer = True"):
+        explore(scenario)
+
+
 def test_lookup_that_takes_an_outage_for_absence_is_found() -> None:
     def scenario(j: Journal, work: Work) -> None:
         shop = FakeProvider()
