@@ -240,6 +240,33 @@ def test_uncertain_charge_stops_the_order_although_its_mail_may_continue(j: Jour
 
 
 @pytest.mark.invalid_input
+@pytest.mark.parametrize("on_uncertain", ["stop", "continue"])
+def test_on_uncertain_alone_is_rejected_before_anything_runs(j: Journal, on_uncertain: Any) -> None:
+    reserve, pay = Stub("reserved"), Stub(TimeoutError())
+    intents = [Intent("reserve", reserve, idempotent=False), Intent("pay", pay, on_uncertain=on_uncertain)]
+    position = order(j, "ann")
+
+    with pytest.raises(ValueError, match=r"effect 'pay' has on_uncertain=.*Pass idempotent=False"):
+        j.recover(0, intents=lambda _: intents)
+
+    assert (reserve.count, pay.count, j.head()) == (0, 0, position)
+
+
+@pytest.mark.parametrize(
+    "declaration, sent",
+    [({"idempotent": False}, 1), ({"reconcile": lambda: None}, 1), ({"idempotent": timedelta(hours=23)}, 2)],
+)
+def test_on_uncertain_is_accepted_with_a_declaration(j: Journal, declaration: dict[str, Any], sent: int) -> None:
+    send = Stub(TimeoutError())
+    order(j, "ann")
+
+    for _ in range(2):
+        j.recover(0, intents=mail(send, on_uncertain="stop", **declaration))
+
+    assert send.count == sent
+
+
+@pytest.mark.invalid_input
 @pytest.mark.parametrize("method", ["recover", "consumer"])
 def test_on_uncertain_for_a_whole_consumer_is_rejected_before_anything_runs(j: Journal, method: str) -> None:
     shop = Shop()

@@ -53,4 +53,6 @@ class Providers:
                 raise NotPerformed("the provider has no record")
             return None
 
-        return Intent(key, run=run, reconcile=None if kind == "deduplicating" else reconcile, on_uncertain="continue")
+        if kind == "deduplicating":
+            return Intent(key, run=run)
+        return Intent(key, run=run, reconcile=reconcile, on_uncertain="continue")

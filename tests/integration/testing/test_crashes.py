@@ -37,7 +37,8 @@ KEY = "charge-7"
 def charge_service(path: str, provider: FakeProvider, reconcile: Callable[[], Any] | None) -> None:
 
     def intents(_committed: journal.Committed) -> list[Intent]:
-        return [Intent(KEY, run=lambda: provider.deliver(KEY), reconcile=reconcile, on_uncertain="continue")]
+        on_uncertain: Any = None if reconcile is None else "continue"
+        return [Intent(KEY, run=lambda: provider.deliver(KEY), reconcile=reconcile, on_uncertain=on_uncertain)]
 
     with journal.open(path, grace=0) as j:
         j.append("orders", {"total": 300}, op_id="7")
@@ -343,7 +344,7 @@ def recover_two(path: str, run: Callable[[str], Any], reconcile: Callable[[], An
                 committed.op_id,
                 run=lambda: run(committed.op_id),
                 reconcile=reconcile,
-                on_uncertain="continue",
+                on_uncertain=None if reconcile is None else "continue",
                 **options,
             )
         ]

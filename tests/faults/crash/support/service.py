@@ -143,8 +143,14 @@ class Service:
         """Return the operation's effect. It has no `reconcile` if the provider deduplicates."""
         key = key_of(committed)
         provider = self.workspace.provider(committed.data.provider)
-        reconcile = None if provider.kind == "deduplicating" else lambda: self.lookup(provider, key)
-        return Intent(key, run=lambda: self.deliver(provider, key), reconcile=reconcile, on_uncertain="continue")
+        if provider.kind == "deduplicating":
+            return Intent(key, run=lambda: self.deliver(provider, key))
+        return Intent(
+            key,
+            run=lambda: self.deliver(provider, key),
+            reconcile=lambda: self.lookup(provider, key),
+            on_uncertain="continue",
+        )
 
     def intents(self, committed: Committed) -> list[Intent]:
         return [self.intent(committed)]
