@@ -10,7 +10,7 @@ from typing import Any
 
 from journal._core.requests import Steps
 from journal._runtime.handle import Handle
-from journal._runtime.iterators import repeats_error
+from journal._runtime.iterators import FiniteItems
 from journal._runtime.sync_driver import SyncDriver
 from journal._runtime.tracebacks import trim_traceback
 from journal._storage import Reader
@@ -65,8 +65,7 @@ class BlockingApi:
             trim_traceback(error)
             raise
 
-    @repeats_error
     def _iterate(self, pages: Iterator[list[T]], check: Callable[[Reader], object] = lambda _: None) -> Iterator[T]:
         self._read(check)
         next_page = partial(self._read, lambda _: next(pages, None))
-        return chain.from_iterable(iter(next_page, None))
+        return FiniteItems(chain.from_iterable(iter(next_page, None)))

@@ -90,6 +90,13 @@ def test_result_of_load_cannot_be_compared_with_a_state(
         compare(j.load("order-1"))
 
 
+def test_result_of_load_has_no_truth_value(open_journal: Open) -> None:
+    is_paid = Reducer(initial=lambda: False, apply=lambda _state, _event: True, type=bool)
+
+    with pytest.raises(TypeError, match=r"j\.load\(stream\)\.state"):
+        bool(open_journal(state=is_paid).load("payment-7"))
+
+
 @pytest.mark.parametrize("state", ["placed", None])
 def test_result_of_load_works_with_mocks_sentinels_and_caches(open_journal: Open, state: str | None) -> None:
     j = open_journal(state=Reducer(initial=lambda: state, apply=lambda state, _event: state, type=str | None))

@@ -41,6 +41,14 @@ def test_route_returns_result_types_as_objects(is_typed: bool) -> None:
     assert (committed["op_id"], committed["data"]) == ("7", {"card": {"brand": "visa"}})
 
 
+@pytest.mark.parametrize("is_typed", [False, True])
+def test_route_returns_the_result_of_load_although_it_has_no_truth_value(is_typed: bool) -> None:
+    count = journal.Reducer(initial=lambda: 0, apply=lambda total, _event: total + 1, type=int)
+    with journal.open(":memory:", state=count) as j:
+        loaded = j.load("receipts")
+    assert asyncio.run(respond(loaded, is_typed)) == {"state": 0, "cursor": 0, "sequence": 0}
+
+
 def test_result_type_is_still_stored_as_a_struct() -> None:
     with journal.open(":memory:") as j:
         stats = j.store.stats()
