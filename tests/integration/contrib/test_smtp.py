@@ -314,6 +314,40 @@ def test_open_connection_is_closed_after_an_unexpected_reply(send: Send, server:
         assert connection.sock is None
 
 
+@pytest.mark.parametrize("closer", ["client", "server"])
+def test_closed_connection_is_reported_with_the_fix(send: Send, server: Server, closer: str) -> None:
+    connection = server.connect()
+    if closer == "client":
+        connection.quit()
+    else:
+        server.faults = {STEPS["MAIL"]: "disconnect"}
+
+    with pytest.raises(NotPerformed, match="pass a function that connects"):
+        send(new_message(), connection)
+
+
+def test_function_that_connects_is_not_advised_if_it_was_passed(send: Send, server: Server) -> None:
+    server.faults = {STEPS["MAIL"]: "disconnect"}
+
+    with pytest.raises(NotPerformed, match=r"the message was not sent$"):
+        send(new_message())
+
+
+def test_subclass_without_a_socket_can_send(send: Send, server: Server) -> None:
+    with server.connect() as connection:
+
+        class Relay(smtplib.SMTP):
+            def send(self, data: Any) -> None:
+                connection.send(data)
+
+            def getreply(self) -> tuple[int, bytes]:
+                return connection.getreply()
+
+        send(new_message(), Relay(local_hostname="localhost"))
+
+    assert len(server.envelopes) == 1
+
+
 def test_threads_can_share_an_open_connection(send: Send, server: Server) -> None:
     with server.connect() as connection, ThreadPoolExecutor(8) as pool:
         ids = list(pool.map(lambda number: send(new_message(), connection, number), range(16)))
