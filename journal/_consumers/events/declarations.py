@@ -26,8 +26,7 @@ def log_if_shared(call: EffectCall, entry: StoredEffectEvent) -> Steps[None]:
     """Log an error if `entry` is another consumer's outcome for the same event, unless both gave the same request."""
     if not call.consumer:  # Without a name, `recover` may do any consumer's work.
         return
-    is_foreign = entry.consumer not in ("", call.consumer) and entry.event_position == call.event_position
-    if is_foreign and (call.request is None or call.request != entry.request):
+    if call.is_foreign(entry) and (call.request is None or call.request != entry.request):
         reason = (
             f"it did not run, because consumer {entry.consumer!r} has used its key; "
             "change the key, or pass the same request= in both if they are one effect"

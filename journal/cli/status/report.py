@@ -36,6 +36,7 @@ class Report:
         """Start a report in which no advice has been given yet."""
         self.admin = admin
         self.store = admin._ctx.store  # noqa: SLF001 - `Admin` doesn't offer every list that a status has
+        self.indexes = admin._ctx.action_indexes  # noqa: SLF001 - likewise
         self.path = path
         self.is_full = is_full
         self.limit = None if is_full else _LISTED_MAX

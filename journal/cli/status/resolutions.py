@@ -6,6 +6,7 @@ from typing import Final
 
 from journal import Key
 from journal._operator.reports.effect_states import state_of
+from journal._operator.reports.permanent_failures import consumed_event
 from journal.admin import EffectDetail
 from journal.cli import common
 from journal.cli.effects import read_listed, retire_command
@@ -34,6 +35,21 @@ def print_for_effect(report: Report, key: Key) -> None:
         print_paragraph(_REPLACE_NULL, report.command("resolve", key, _ACCEPT_REJECTED))
     else:
         print_paragraph("To record the outcome:", report.command("resolve", key))
+
+
+def print_for_dismissed(report: Report, key: Key) -> None:
+    """Print the commands that finish an effect whose event was dismissed in the consumer that has attempted it."""
+    if effect := read_listed(report.admin, key):
+        print_paragraph(
+            "If it has happened, even by hand (replace null with the result's JSON if your code uses it):",
+            report.command("resolve", key, f"--at {effect.record.position} --accepted null {CHECKED}"),
+        )
+    event = consumed_event(report.store, key, report.indexes)
+    if event is not None and event.state == "dismissed":
+        print_paragraph(
+            f"To send it after all, along with the event's other effects in {event.consumer!r}:",
+            report.command("retry", event.consumer, f"{event.position} --reason 'still needed'"),
+        )
 
 
 def _print_for_attempt(report: Report, effect: EffectDetail) -> None:

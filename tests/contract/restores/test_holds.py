@@ -518,6 +518,27 @@ def test_payout_that_was_made_by_hand_is_not_sent(service: Service, is_in_backup
     assert (service.release("ann"), service.recover(), service.paid) == (1, None, [])
 
 
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_replay_does_not_send_a_dismissed_payout_after_a_restore(service: Service, is_lost: bool) -> None:
+    position = service.owe("ann")
+    service.recover()
+    if not is_lost:
+        park_and_dismiss(service, position)
+    service.back_up()
+    if is_lost:
+        park_and_dismiss(service, position)
+    service.restore()
+    assert service.j.recover(0, intents=service.intents).stopped  # The restore may have lost a retry, too.
+
+    service.confirm()
+    if is_lost:
+        assert service.j.recover(0, intents=service.intents).stopped
+        park_and_dismiss(service, position)
+        service.release("ann")
+
+    assert (service.j.recover(0, intents=service.intents).stopped, service.paid) == (None, [])
+
+
 def test_event_behind_a_held_one_can_be_parked_again(service: Service) -> None:
     service.owe("ann")
     bob = service.owe("bob")
