@@ -1,211 +1,244 @@
-"""`reconcile="repeat"` with the real `stripe` SDK.
+"""Retries of a charge with the real `stripe` SDK: both the SDK's own, and the journal's."""
 
-localstripe makes the charges and refunds, declines cards and checks the API key. It ignores `Idempotency-Key`, though,
-so these tests add the keys as https://docs.stripe.com/api/idempotent_requests describes them.
-"""
-
-import asyncio
-import threading
+import itertools
 from collections.abc import Callable, Iterator
 from datetime import timedelta
-from typing import Any
+from typing import Any, NamedTuple
 
 import pytest
 import requests
 import stripe
-from aiohttp import web
 
 import journal
-from docs.examples.shop.providers import Providers
-from journal import Committed, EffectFailedError, Intent, Journal, current_attempt
+from journal import Journal, NotPerformed, RetryAfter, current_attempt
 from journal.testing import ManualClock
+from tests.integration.contrib.orders import Order
+from tests.integration.contrib.stripe_server import CUSTOMER, StripeServer
 from tests.support.threads import wait_until
 
-UNSTORED_STATUSES = (400, 401, 429)
-"""Stripe sends these before it begins to execute a request."""
+
+def charge() -> str:
+    key = current_attempt().idempotency_key
+    try:
+        return stripe.Charge.create(
+            customer=CUSTOMER, amount=1200, currency="eur", description=key, idempotency_key=key
+        ).id
+    except stripe.RateLimitError as error:
+        raise RetryAfter(30) from error
 
 
-class StripeWithKeys(Providers):
-    """Answers a repeated charge with the first response, or with a 409 while the first request is still running.
-
-    It loses the response to the first charge by resetting the connection.
-
-    Attributes:
-        may_finish: Clear this to keep the first charge running after its connection has been reset.
-        responses: The status and body that are stored under each key.
-    """
-
-    def __init__(self) -> None:
-        super().__init__(on_event=lambda *_: None)
-        self.may_finish = threading.Event()
-        self.may_finish.set()
-        self.responses: dict[str, tuple[int, bytes]] = {}
-        self._running: set[str] = set()
-        self._has_lost_response = False
-
-    @web.middleware
-    async def _observe(self, request: Any, handler: Any) -> Any:
-        is_charge = (request.method, request.path) == ("POST", "/v1/charges")
-        is_authorized = request.headers["Authorization"].startswith("Bearer sk_")
-        if not (is_charge and is_authorized):
-            return await handler(request)
-        key = request.headers["Idempotency-Key"]
-        if key in self._running:
-            error = {"type": "invalid_request_error", "code": "idempotency_key_in_use"}
-            return web.json_response({"error": error}, status=409)
-        if key in self.responses:
-            status, body = self.responses[key]
-            return web.json_response(body=body, status=status)
-
-        self._running.add(key)
-        response = await handler(request)
-        if not self._has_lost_response:
-            await self._lose_response(request)
-        self._running.remove(key)
-        if response.status not in UNSTORED_STATUSES:
-            self.responses[key] = response.status, response.body
-        return response
-
-    async def _lose_response(self, request: Any) -> None:
-        self._has_lost_response = True
-        request.transport.abort()
-        if not self.may_finish.is_set():  # Otherwise, store the response before a repeat can arrive.
-            await asyncio.to_thread(self.may_finish.wait)
+def find_charge() -> str:
+    for found in stripe.Charge.list().auto_paging_iter():
+        if found.paid and found.description == current_attempt().idempotency_key:
+            return found.id
+    raise NotPerformed("Stripe has no such charge")
 
 
-class Shop:
-    """Charges for an order and ships it. A cancellation refunds the charge, and a failed charge releases the stock.
+def refund(charge_id: str) -> str:
+    return stripe.Refund.create(charge=charge_id).id
 
-    Attributes:
-        errors: The type and HTTP status of each error that the SDK has raised for a charge.
-        permanent: The errors that count as a decline.
-    """
 
-    def __init__(self, j: Journal) -> None:
-        self.j = j
-        self.done: list[str] = []
-        self.errors: list[tuple[type[Exception], int | None]] = []
-        self.permanent: tuple[type[Exception], ...] = (stripe.CardError,)
+def place_order(j: Journal, **options: Any) -> Order:
+    return Order(j, charge, refund, **{"permanent": stripe.CardError} | options)
 
-    def place(self, customer: str) -> None:
-        self.j.append("order-7", customer, op_id="place")
 
-    def cancel(self) -> None:
-        self.j.append("order-7", "cancelled", op_id="cancel")
-
-    def work(self) -> str | None:
-        """Call `recover`, and return why it stopped."""
-        stopped = self.j.recover("orders", intents=self._intents).stopped
-        return stopped.reason if stopped else None
-
-    def _intents(self, event: Committed) -> Iterator[Intent]:
-        if event.data == "cancelled":
-            try:
-                charge_id = self.j.result("charge")
-            except EffectFailedError:
-                return
-            yield Intent("refund", lambda: stripe.Refund.create(charge=charge_id).id, idempotent=False)
-            return
-        yield Intent(
-            "charge",
-            lambda: self._charge(event.data),
-            reconcile="repeat",
-            idempotent=timedelta(hours=23),
-            permanent=self.permanent,
-            give_up_if=self._is_cancelled,
-            on_permanent_failure=lambda error: [self._step("release")],
-        )
-        yield self._step("ship", give_up_if=self._is_cancelled)
-
-    def _charge(self, customer: str) -> str:
-        key = current_attempt().idempotency_key
-        try:
-            return stripe.Charge.create(customer=customer, amount=1200, currency="eur", idempotency_key=key).id
-        except stripe.StripeError as error:
-            self.errors.append((type(error), error.http_status))
-            raise
-
-    def _step(self, name: str, **options: Any) -> Intent:
-        return Intent(name, lambda: self.done.append(name), idempotent=False, **options)
-
-    def _is_cancelled(self) -> bool:
-        return any(event.data == "cancelled" for event in self.j.read("order-7"))
+with_each_reconcile = pytest.mark.parametrize("reconcile", ["repeat", find_charge], ids=["repeat", "lookup"])
 
 
 @pytest.fixture
-def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[StripeWithKeys]:
-    server = StripeWithKeys()
+def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[StripeServer]:
+    """Provide the server. The SDK retries as it does by default, except that it doesn't wait."""
+    server = StripeServer()
     with server.running() as environment, requests.Session() as session:
         session.trust_env = False
         monkeypatch.setattr(stripe, "api_key", environment["STRIPE_KEY"])
         monkeypatch.setattr(stripe, "api_base", environment["STRIPE_URL"])
-        monkeypatch.setattr(stripe, "max_network_retries", 0)
         monkeypatch.setattr(stripe, "default_http_client", stripe.RequestsClient(session=session))
+        monkeypatch.setattr(stripe.HTTPClient, "INITIAL_DELAY", 0)
         yield server
         server.may_finish.set()
 
 
+# With the SDK's default retries
+
+
+@pytest.mark.parametrize(
+    "answers, error_type",
+    [
+        (["lost", "504", "503"], "APIError"),
+        (["lost", "429"], "RetryAfter"),
+        (["lock timeout", "lock timeout", "lock timeout"], "RetryAfter"),
+        (["lost", "499"], "APIError"),
+        (["500"], "APIError"),
+        (["lost decline", "normal"], "CardError"),
+    ],
+    ids=str,
+)
+def test_sdk_retries_within_one_attempt_and_only_reports_the_last_answer(
+    j: Journal, server: StripeServer, answers: list[str], error_type: str
+) -> None:
+    """The tests below would prove little if a new release of the SDK stopped retrying."""
+    server.start_with(answers)
+
+    place_order(j).work()
+
+    record = j.get_effect("pay")
+    assert record is not None
+    assert (server.answered, record.attempts) == (answers, 1)
+    assert error_type in str(record.error)
+
+
+class Ending(NamedTuple):
+    payments: list[str]
+    done: list[str]
+    is_settled: bool = True
+    needs_operator: bool = False
+
+
+def play(server: StripeServer, answers: tuple[str, ...], *, cancels: bool, **options: Any) -> Ending:
+    """Take an order as far as it goes. If the customer `cancels`, that happens after the first attempt."""
+    server.start_with(answers)
+    clock = ManualClock()
+    with journal.open(":memory:", clock=clock) as j:
+        order = place_order(j, **options)
+        order.work()
+        if cancels:
+            order.cancel()
+        is_settled = order.finish(clock) is None
+        return Ending(server.payments(), order.done, is_settled, j.admin.status().needs_operator)
+
+
+SEQUENCES = list(itertools.product(["lost", "429", "503", "504", "decline"], repeat=3))
+SHIPPED = Ending(["paid"], ["ship"])
+DECLINED = Ending(["declined"], ["release"])
+REFUNDED = Ending(["refunded"], [])
+REFUNDED_AFTER_SHIPPING = Ending(["refunded"], ["ship"])
+NEVER_CHARGED = Ending([], ["release"])
+
+
+def is_declined(answers: tuple[str, ...]) -> bool:
+    """Return whether the first request that Stripe executes is declined."""
+    executed = [answer for answer in answers if answer not in ("429", "503")]
+    return executed[:1] == ["decline"]
+
+
+@with_each_reconcile
+def test_order_is_paid_once_or_declined_after_any_three_answers(server: StripeServer, reconcile: object) -> None:
+    for answers in SEQUENCES:
+        ending = play(server, answers, cancels=False, reconcile=reconcile)
+
+        assert ending == (DECLINED if is_declined(answers) else SHIPPED), answers
+
+
+@with_each_reconcile
+def test_cancelled_order_costs_nothing_after_any_three_answers(server: StripeServer, reconcile: object) -> None:
+    for answers in SEQUENCES:
+        ending = play(server, answers, cancels=True, reconcile=reconcile)
+
+        assert ending in (REFUNDED, REFUNDED_AFTER_SHIPPING, DECLINED, NEVER_CHARGED), answers
+
+
+@with_each_reconcile
+@pytest.mark.parametrize(
+    "answers",
+    [("lost", "429"), ("lost", "lock timeout", "lock timeout"), ("499",)],
+    ids=["rate limit", "lock timeout", "499"],
+)
+def test_error_that_hides_a_charge_does_not_cost_its_refund(
+    server: StripeServer, reconcile: object, answers: tuple[str, ...]
+) -> None:
+    assert play(server, answers, cancels=True, reconcile=reconcile) == REFUNDED
+
+
+@with_each_reconcile
+def test_false_declaration_that_a_throttle_did_nothing_keeps_the_money_silently(
+    server: StripeServer, reconcile: object
+) -> None:
+    """This is the hazard "An exception does not prove that nothing happened"."""
+    ending = play(server, ("lost", "429"), cancels=True, reconcile=reconcile, not_performed=RetryAfter)
+
+    assert ending == Ending(["paid"], ["release"], needs_operator=False)
+
+
+@pytest.mark.parametrize("reconcile, reason, done", [("repeat", "uncertain", []), (find_charge, None, ["ship"])])
+def test_stored_internal_error_needs_a_lookup_or_an_operator_once_the_key_has_expired(
+    j: Journal, clock: ManualClock, server: StripeServer, reconcile: object, reason: str | None, done: list[str]
+) -> None:
+    server.start_with(["500"])
+    order = place_order(j, reconcile=reconcile)
+    assert order.finish(clock) == "failed"
+
+    clock.advance(timedelta(hours=23))
+
+    assert (order.finish(clock), order.done, server.payments()) == (reason, done, ["paid"])
+
+
+# With `reconcile="repeat"`, and the SDK's retries turned off
+
+
 @pytest.fixture
-def shop(new_journal_location: Callable[[], str], clock: ManualClock, server: StripeWithKeys) -> Iterator[Shop]:
+def order(
+    new_journal_location: Callable[[], str], clock: ManualClock, server: StripeServer, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[Order]:
+    monkeypatch.setattr(stripe, "max_network_retries", 0)
     with journal.open(new_journal_location(), clock=clock) as j:
-        yield Shop(j)
+        yield place_order(j)
 
 
-def charges() -> list[tuple[str, int]]:
-    """Return the status and the refunded amount of each charge that localstripe has made."""
-    return [(charge.status, charge.amount_refunded) for charge in stripe.Charge.list()]
+def last_error(order: Order) -> str:
+    record = order.j.get_effect("pay")
+    assert record is not None
+    return str(record.error)
 
 
-def test_charge_that_was_lost_before_a_cancellation_is_refunded(shop: Shop) -> None:
-    shop.place("cus_good")
-    assert shop.work() == "failed"
-    shop.cancel()
+def test_charge_that_was_lost_before_a_cancellation_is_refunded(order: Order, server: StripeServer) -> None:
+    server.start_with(["lost"])
+    assert order.work() == "failed"
+    order.cancel()
 
-    assert shop.work() is None
+    assert order.work() is None
 
-    assert shop.errors == [(stripe.APIConnectionError, None)]
-    assert (charges(), shop.done) == ([("succeeded", 1200)], [])
-    assert not shop.j.admin.status().needs_operator
+    assert (server.payments(), order.done) == (["refunded"], [])
+    assert not order.j.admin.status().needs_operator
 
 
-def test_lost_decline_is_final_once_it_is_repeated(shop: Shop) -> None:
-    shop.place("cus_declined")
-    assert shop.work() == "failed"
+def test_lost_decline_is_final_once_it_is_repeated(order: Order, server: StripeServer) -> None:
+    server.start_with(["lost decline"])
+    assert order.work() == "failed"
 
-    assert shop.work() is None
+    assert order.work() is None
 
-    assert shop.errors == [(stripe.APIConnectionError, None), (stripe.CardError, 402)]
-    assert (charges(), shop.done) == ([("failed", 0)], ["release"])
-    assert not shop.j.admin.status().needs_operator
+    assert (server.payments(), order.done) == (["declined"], ["release"])
+    assert not order.j.admin.status().needs_operator
 
 
 @pytest.mark.parametrize("also_permanent", [(), (stripe.AuthenticationError,)], ids=["declines", "too broad"])
 def test_repeat_with_a_revoked_api_key_does_not_undo_a_paid_order(
-    shop: Shop, monkeypatch: pytest.MonkeyPatch, also_permanent: tuple[type[Exception], ...]
+    order: Order, server: StripeServer, monkeypatch: pytest.MonkeyPatch, also_permanent: tuple[type[Exception], ...]
 ) -> None:
-    shop.permanent += also_permanent
-    shop.place("cus_good")
-    assert shop.work() == "failed"
+    order.options["permanent"] = (stripe.CardError, *also_permanent)
+    server.start_with(["lost"])
+    assert order.work() == "failed"
 
     with monkeypatch.context() as patch:
         patch.setattr(stripe, "api_key", "revoked")
-        assert shop.work() == "failed"
-    assert shop.work() is None
+        assert order.work() == "failed"
+    assert "AuthenticationError" in last_error(order)
+    assert order.work() is None
 
-    assert shop.errors == [(stripe.APIConnectionError, None), (stripe.AuthenticationError, 401)]
-    assert (charges(), shop.done) == ([("succeeded", 0)], ["ship"])
+    assert (server.payments(), order.done) == (["paid"], ["ship"])
 
 
-def test_cancellation_waits_for_a_charge_that_is_still_running(shop: Shop, server: StripeWithKeys) -> None:
+def test_cancellation_waits_for_a_charge_that_is_still_running(order: Order, server: StripeServer) -> None:
+    server.start_with(["lost"])
     server.may_finish.clear()
-    shop.place("cus_good")
-    assert shop.work() == "failed"
-    shop.cancel()
-    assert shop.work() == "failed"
+    assert order.work() == "failed"
+    order.cancel()
+    assert order.work() == "failed"
+    assert "APIError" in last_error(order)
 
     server.may_finish.set()
     wait_until(lambda: server.responses)
-    assert shop.work() is None
+    assert order.work() is None
 
-    assert shop.errors == [(stripe.APIConnectionError, None), (stripe.APIError, 409)]
-    assert (charges(), shop.done) == ([("succeeded", 1200)], [])
+    assert (server.payments(), order.done) == (["refunded"], [])
