@@ -43,7 +43,10 @@ def find_doubt(error: Exception, *, follows_doubt: bool) -> str | None:
         return None
     for link in _chain(error):
         status = _status_of(link)
-        if status is not None and _is_doubtful(status, link, is_listed=link is error, follows_doubt=follows_doubt):
+        if status is None:
+            continue
+        is_repeat = follows_doubt or _was_retried(link)
+        if _is_doubtful(status, link, is_listed=link is error, follows_doubt=is_repeat):
             return _NOT_AN_ANSWER.format(status=int(status))
     return None
 
@@ -83,6 +86,17 @@ def _status_of(error: BaseException) -> int | None:
         if isinstance(candidate, int) and candidate in _ERROR_STATUSES:
             return candidate
     return None
+
+
+def _was_retried(error: BaseException) -> bool:
+    """Return whether botocore says that it had sent the request before.
+
+    AWS throttles with status 400, so the status alone doesn't show that an error may follow a success.
+    """
+    match _attribute(error, "response"):
+        case {"ResponseMetadata": {"RetryAttempts": int(retries)}}:
+            return retries > 0
+    return False
 
 
 def _attribute(owner: object, name: str) -> object:
