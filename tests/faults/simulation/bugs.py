@@ -155,6 +155,9 @@ CONSUMER_BUGS: Final = {
     "in-doubt limit is too high": Bug(Scheduler, "__init__", _raise_the_limit, "beyond the limit", _OUTAGE),
     "start forgets the doubts": Bug(Attempts, "wake_all", _do_nothing, "beyond the limit|does not count", _OUTAGE),
     "timeout is no doubt": Bug(attempts, "_is_in_doubt", lambda *_: False, "does not count", _OUTAGE),
+    "throttle counts for the limit": Bug(attempts, "_is_in_doubt", lambda *_: True, "throttle counts", _OUTAGE),
+    "throttle hides a timeout": Bug(outcomes, "_reason_for_doubt", lambda *_: ledger.THROTTLED, "hides", _OUTAGE),
+    "throttle is never a proof": Bug(outcomes, "_can_afford_doubt", lambda *_: True, "not taken as a proof", _OUTAGE),
     "failed event is never retried": Bug(Scheduler, "_choose_retry", lambda *_: None, "never ran", _BLOCKED),
     "cursor passes a stop": Bug(EffectConsumer, "_advance", _skip_stop, "saved cursor is past an unsettled"),
     "checkpoint is ignored": Bug(

@@ -15,7 +15,7 @@ from journal._log.cursors import read_cursor
 from journal._storage import Row
 from tests.faults.simulation.effects import STREAMS, EffectSimulation
 from tests.faults.simulation.processes import Call, Process, current_call
-from tests.faults.simulation.providers import Provider
+from tests.faults.simulation.providers import THROTTLE_COUNTS, Provider
 from tests.faults.simulation.scheduler import pause
 from tests.faults.simulation.simulation import Events, consumer_call
 from tests.faults.simulation.tenants import ACTIONS, Tenants
@@ -68,6 +68,7 @@ class ConsumerSimulation(EffectSimulation):
         self.waiting = Waiting(self)
         self.tenants = Tenants(self)
         self.coverage.update(dict.fromkeys([READ_ON, *map(RESUMED.format, RESUMERS), ACTIONS, KILLS, RESTORES], 0))
+        self.coverage.update(dict.fromkeys(THROTTLE_COUNTS, 0))
         self._scenario = self.setting("scenario", "mixed", "live", "blocked", "blocked")
         self._calls_max += 2 * self._processes_max
         if self._scenario == "blocked":
@@ -87,6 +88,7 @@ class ConsumerSimulation(EffectSimulation):
         self._op_ids = []
         self._settings = {"steps": 4_000, "unstorable-result": 0} | self._settings
         self._fault_levels = (0.0, 0.0, 0.0, 0.02)
+        self.fault_probabilities["retry-throttled"] = self.setting("retry-throttled", 0, 0.5)
         self._calls_max += 4
         self.stall_probability = min(self.stall_probability, 0.02)
         self.event_probabilities = (0.02, 0.04)

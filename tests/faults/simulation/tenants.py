@@ -24,12 +24,24 @@ OUTAGES: Final = (
     *2 * [("reply-lost", "lookup-fails"), ("request-lost", "lookup-fails")],
     ("request-rejected",),
     ("throttled",),
+    ("reply-lost", "retry-throttled"),
     ("intents-raises",),
     ("order-raises",),
 )
 """The faults that an outage causes for every event of one stream. The first kinds leave an event in doubt."""
 SIGNED: Final[dict[str, Any]] = {"actor": "ada", "reason": "checked"}
 ACTIONS: Final = "actions of an operator"
+
+
+class SdkProvider(Provider):
+    """Has keys and a lookup that can always tell, so its intent doesn't need `on_uncertain="continue"`."""
+
+    def __init__(self, sim: ConsumerSimulation, key: Any) -> None:
+        super().__init__(sim, key)
+        self.deduplicates = True
+        self.window = sim.random.choice((30, 200, 1_000)) if sim.uses_time else None
+        self.lookup = "authoritative"
+        self.on_uncertain = None
 
 
 class Tenants:
@@ -39,6 +51,7 @@ class Tenants:
         self._sim = sim
         self._outages: dict[str, list[str]] = {tenant: [] for tenant in TENANTS}
         self._appended = 0
+        self._sdk_share = sim.setting("sdks", 0, 0.3, 0.8)
         for _ in range(sim.setting("outages", 1, 4, 8)):
             self._break()
 
@@ -60,10 +73,15 @@ class Tenants:
             self._appended += 1
             op_ids.append(f"event-{self._appended}")
             for index in range(sim.random.choice((0, 1, 1, 1, 1, 2))):
-                provider = sim.providers[tenant, op_ids[-1], index] = Provider(sim, (tenant, op_ids[-1], index))
-                provider.outage = self._outages[tenant]
+                self._add_provider(tenant, op_ids[-1], index)
         if op_ids:
             sim.append(tenant, op_ids)
+
+    def _add_provider(self, tenant: str, op_id: str, index: int) -> None:
+        sim, key = self._sim, (tenant, op_id, index)
+        provider_type = SdkProvider if sim.chance(self._sdk_share) else Provider
+        sim.providers[key] = provider_type(sim, key)
+        sim.providers[key].outage = self._outages[tenant]
 
     def repair_all(self) -> None:
         """End every outage."""

@@ -16,7 +16,6 @@ from tests.faults.simulation.shop.plans import Key, Step
 from tests.faults.simulation.shop.steps import StepProvider
 from tests.faults.simulation.shop.timers import DAY
 from tests.support.attempts import current_entry
-from tests.support.stubs import Boom
 
 if TYPE_CHECKING:
     from tests.faults.simulation.shop.workload import ShopSimulation
@@ -61,6 +60,10 @@ class KeyedProvider(StepProvider):
         self._is_declined = False
 
     @property
+    def has_reconcile(self) -> bool:
+        return True
+
+    @property
     def may_be_sent_after_ending(self) -> bool:
         return super().may_be_sent_after_ending or self._is_repeat()
 
@@ -80,7 +83,7 @@ class KeyedProvider(StepProvider):
     def run(self) -> Any:
         sim = self.sim
         is_live_repeat = self._is_repeat() and not current_call.get().process.is_killed
-        if self.window and is_live_repeat and sim.chance(0.4):  # Few keys would expire just now by chance.
+        if self.window and is_live_repeat and sim.chance(0.6):  # Few keys would expire just now by chance.
             sim.jump_clock(sim.random.choice((1, 2, 2)) * self.window)
         return super().run()
 
@@ -92,11 +95,11 @@ class KeyedProvider(StepProvider):
             sim.coverage[TURNED_AWAY] += 1
             return _unauthorized()
         if self._suffers("request-lost"):
-            return Boom("request lost")
+            return self._error_without_reply("request lost")
         if sim.now() >= self._forgets_at:
             self._decide(sent_at)
         if self._suffers("reply-lost"):
-            return Boom("reply lost")
+            return self._error_without_reply("reply lost")
         return Declined("card declined") if self._is_declined else self.proof
 
     def _decide(self, sent_at: int) -> None:

@@ -14,7 +14,7 @@ from journal._codec.keys import decode_key
 from journal._format.records import FAILED, INTENT, UNCERTAIN, VIA_RESOLVE, StoredEffectEvent
 from journal.errors import EffectConflictError, EffectInFlightError
 from tests.faults.simulation.processes import current_call
-from tests.faults.simulation.providers import Declined
+from tests.faults.simulation.providers import THROTTLE_COUNTS, Declined
 from tests.faults.simulation.scheduler import Thread
 from tests.faults.simulation.shop import repeats, steps
 from tests.faults.simulation.shop.plans import PLANS, Key, Plan, Step
@@ -51,7 +51,8 @@ class Sagas:
         self.commands: dict[Key, StepCommand] = {}
         self._sim = sim
         self._is_lazy = sim.chance(0.5)
-        sim.coverage.update(dict.fromkeys([*COUNTS, *GIVING_UP_COUNTS, *steps.COUNTS, *repeats.COUNTS], 0))
+        counts = [*COUNTS, *GIVING_UP_COUNTS, *steps.COUNTS, *repeats.COUNTS, *THROTTLE_COUNTS]
+        sim.coverage.update(dict.fromkeys(counts, 0))
 
     # The service
 

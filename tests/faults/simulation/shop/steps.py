@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 WEAKNESSES: Final = ("request-rejected", "request-lost", "reply-lost", "request-times-out", "request-times-out", "")
 """The faults of which a provider suffers one at first, if its effect can give up."""
 WEAK_REQUESTS_MAX: Final = 6
+THROTTLED_SUCCESS: Final = ("reply-lost", "retry-throttled")
+"""The faults with which a request succeeds, but `run` raises `RetryAfter`. They would rarely coincide by chance."""
 COMMAND_STEPS_MAX: Final = 100
 
 IN_DOUBT: Final = "declines of a charge that had succeeded"
@@ -57,7 +59,6 @@ class StepProvider(Provider):
     Attributes:
         handled_by: The owner numbers of the processes that have called the step's `on_permanent_failure`.
         patience: The step's `give_up_after` in seconds, if it has one.
-        on_uncertain: The intent's option of that name.
         gave_up: Why the effect has failed by giving up, if it has.
         is_in_doubt: Whether it gave up without knowing the outcome, which only `on_uncertain="continue"` allows.
         unwanted_in: The calls in which its `give_up_if` has returned `True`.
@@ -90,6 +91,7 @@ class StepProvider(Provider):
         self.started_at: list[int] = []
         self._weakness = choose(WEAKNESSES) if step.can_give_up else ""
         self._weak_requests = WEAK_REQUESTS_MAX
+        self._first_faults = choose(((), THROTTLED_SUCCESS))
         self._sent_at: list[int] = []
         self._has_kept_silent = False
 
@@ -141,7 +143,8 @@ class StepProvider(Provider):
 
     def _suffers(self, fault: str) -> bool:
         is_weak = fault == self._weakness and self.requests <= self._weak_requests
-        return is_weak or super()._suffers(fault)
+        is_first_fault = self.has_sdk_retries and self.requests == 1 and fault in self._first_faults
+        return is_weak or is_first_fault or super()._suffers(fault)
 
     def _receive(self, sent_at: int) -> Any:
         sim = self.sim

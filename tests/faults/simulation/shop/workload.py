@@ -114,6 +114,7 @@ class ShopSimulation(Simulation):
         self.stall_probability = min(self.stall_probability, 0.02)
         self._fault_levels = (0.0, 0.0, 0.0, 0.02, 0.05)
         self.fault_probabilities["reply-lost"] = self.setting("reply-lost", 0, 0.1, 0.4)
+        self.fault_probabilities["retry-throttled"] = self.setting("retry-throttled", 0, 0.3, 0.7)
         self.requests: dict[str, Request] = {}
         self.command_times: dict[tuple[Process, str], int] = {}
         self.latest_time = 0
@@ -482,8 +483,7 @@ class ShopSimulation(Simulation):
         end = self.steps + UNBLOCKING_STEPS_MAX
         while unfinished := self._unfinished():
             self.check(self.steps < end, unfinished, self._model.pending)
-            if self.uses_time:
-                self.clock_offset += 100  # This ends a grace period.
+            self.clock_offset += 100  # This ends a grace period, or the delay of a `RetryAfter`.
             self._consume()
             self._attend()
             for _ in range(ATTENDANCE_STEPS):
