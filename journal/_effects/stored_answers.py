@@ -20,8 +20,10 @@ _ERROR_STATUSES: Final = range(400, 600)
 _DECLINED_PAYMENT: Final = 402
 _BUSY_STATUSES: Final = (408, 409, 429)
 """An SDK's own retry can get these while the request that it sent first is running, or after that has succeeded."""
-_TURNED_AWAY_STATUSES: Final = (401, 403, 404, 407)
-"""A provider checks the credentials before the key, and a gateway can send these without asking the provider."""
+TEMPORARY_STATUSES: Final = (401, 407, 421, 423, 425)
+"""These concern the credentials, the connection or a lock, and so will pass. A 403 often concerns only one request."""
+_TURNED_AWAY_STATUSES: Final = (403, 404, *TEMPORARY_STATUSES)
+"""A provider or its gateway can send these without consulting the key."""
 _STATUS_ATTRIBUTES: Final = ("status_code", "http_status", "status")
 _NOT_AN_ANSWER: Final = (
     "not taken as final, because status {status} can hide a request that succeeded; "

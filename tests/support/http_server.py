@@ -1,10 +1,12 @@
 """An HTTP server that can fail at each step of a request."""
 
+import contextlib
+import socketserver
 import ssl
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from typing import Any
+from typing import Any, TypeVar
 
 TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # The default one takes long to load its certificates.
 
@@ -66,10 +68,22 @@ class Handler(BaseHTTPRequestHandler):
         self.close_connection = True
 
 
-def serve() -> Iterator[Server]:
-    with Server() as server:
+S = TypeVar("S", bound=socketserver.BaseServer)
+
+
+@contextlib.contextmanager
+def serving(server: S) -> Iterator[S]:
+    """Run a server in a thread, and close it afterwards."""
+    with server:
         thread = threading.Thread(target=server.serve_forever, args=(0.005,))
         thread.start()
+        try:
+            yield server
+        finally:
+            server.shutdown()
+            thread.join()
+
+
+def serve() -> Iterator[Server]:
+    with serving(Server()) as server:
         yield server
-        server.shutdown()
-        thread.join()

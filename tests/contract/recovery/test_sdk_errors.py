@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from journal import Committed, EffectFailedError, Intent, Journal, NotPerformed, RetryAfter
+from journal import Committed, EffectFailedError, Intent, Journal, NotPerformed, Retry, RetryAfter
 from journal.testing import ManualClock
 from tests.contract.recovery.payroll import Payroll
 from tests.support.stubs import START_TIME, Stub, raising
@@ -192,6 +192,21 @@ def test_throttled_tenants_do_not_stop_the_healthy_ones(payroll: Payroll, thrott
         payroll.admin.retry_consumer("wages", actor="eve", reason="has the quota been reset?")
         for wage in TENANTS:
             payroll.wait_for_failure(wage, count=2)
+        payroll.add("healthy 1")
+        payroll.wait_for("healthy 1")
+
+
+def test_brief_outage_does_not_make_throttled_tenants_count_for_the_in_doubt_limit(payroll: Payroll) -> None:
+    payroll.options = {"idempotent": KEYS, "reconcile": "repeat"}
+    payroll.freeze(*TENANTS, error=RetryAfter(HOUR))
+    with payroll.consumer(concurrency=2, retry=Retry(initial=0.001, maximum=0.001)):
+        fail_one_by_one(payroll, TENANTS)
+        for wage in TENANTS:
+            payroll.bank[wage] = Stub(NotPerformed("connection refused"), RetryAfter(HOUR))
+        payroll.admin.retry_consumer("wages", actor="eve", reason="has the quota been reset?")
+        for wage in TENANTS:
+            payroll.wait_for_failure(wage, count=3)
+
         payroll.add("healthy 1")
         payroll.wait_for("healthy 1")
 

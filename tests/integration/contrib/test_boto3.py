@@ -6,7 +6,6 @@ request throttling. Unlike most providers, AWS throttles with status 400.
 
 import json
 import os
-import threading
 from collections.abc import Iterator
 from contextlib import closing
 from datetime import timedelta
@@ -22,6 +21,7 @@ from botocore.retries.standard import ExponentialBackoff
 from journal import Journal, NotPerformed, RetryAfter, current_attempt
 from journal.testing import ManualClock
 from tests.integration.contrib.orders import Order
+from tests.support.http_server import serving
 
 TOKEN_LIFETIME = timedelta(minutes=55)
 """ECS forgets a client token an hour after its task has ended."""
@@ -113,12 +113,8 @@ class Tasks:
 
 @pytest.fixture
 def ecs() -> Iterator[Ecs]:
-    with Ecs() as server:
-        thread = threading.Thread(target=server.serve_forever, args=(0.005,))
-        thread.start()
+    with serving(Ecs()) as server:
         yield server
-        server.shutdown()
-        thread.join()
 
 
 @pytest.fixture

@@ -412,7 +412,7 @@ def declining_every_4xx(charge: Charge) -> str:
         raise
 
 
-@pytest.mark.parametrize("status", [401, 403, 404, 407, 408, 409])
+@pytest.mark.parametrize("status", [401, 403, 404, 407, 408, 409, 421, 423, 425])
 def test_own_exception_for_a_repeat_that_was_turned_away_is_no_answer(
     j: Journal, server: Server, charge: Charge, status: int
 ) -> None:
@@ -526,23 +526,32 @@ def test_first_conflict_is_only_an_answer_if_the_helper_has_seen_every_transmiss
     assert shop.undo.count == undo_count
 
 
+class SoldOut(http.Rejected):
+    is_answer = True
+
+
+def book(charge: Charge) -> str:
+    try:
+        return charge()
+    except http.Rejected as error:
+        raise SoldOut("sold out", request=error.request, response=error.response) from error
+
+
 @on_lmdb
 def test_own_subclass_with_is_answer_ends_the_repeats(j: Journal, server: Server, charge: Charge) -> None:
-    class SoldOut(http.Rejected):
-        is_answer = True
-
-    def book() -> str:
-        try:
-            return charge()
-        except http.Rejected as error:
-            raise SoldOut("sold out", request=error.request, response=error.response) from error
-
-    shop = RepeatingShop(j, book, SoldOut)
+    shop = RepeatingShop(j, partial(book, charge), SoldOut)
     server.script = [503, 422]
 
     shop.work(calls=2)
 
     assert shop.undo.count == 1
+
+
+@on_lmdb
+def test_own_subclass_with_is_answer_does_not_overrule_a_lookup(j: Journal, server: Server, charge: Charge) -> None:
+    server.script = [503, 422]
+
+    assert checkout(j, partial(book, charge), lambda: "paid", passes=3) == "accepted"
 
 
 @on_lmdb
