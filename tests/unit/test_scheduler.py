@@ -10,7 +10,8 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from recovery.retry import Retry
 from recovery.scheduling.retry_queue import Backoff
-from recovery.scheduling.scheduler import SLOW_SECONDS, UNORDERED, Scheduler, Turn
+from recovery.scheduling.scheduler import SLOW_SECONDS, UNORDERED, Scheduler
+from recovery.scheduling.turns import Turn
 
 HOUR = 3600
 

@@ -57,6 +57,7 @@ def intents(j: Journal, event: Committed) -> Iterator[Intent | Execute]:
             yield Intent(
                 ("charge", event.stream),
                 run=partial(charge, order),
+                provider="stripe",
                 reconcile=partial(find_charge, order),
                 not_performed=stripe.InvalidRequestError,
                 permanent=stripe.CardError,
@@ -96,6 +97,7 @@ def mail(event: Committed, order: Order, kind: str) -> Intent:
     return Intent(
         (kind, event.stream),
         run=partial(smtp.send, connect, message),
+        provider="mail",
         idempotent=False,
         on_uncertain="continue",
     )

@@ -23,9 +23,10 @@ from journal._consumers.repairs import cursor_actions
 from journal._consumers.repairs.known_actions import KnownActions
 from journal._core.requests import IDLE_POLL_SECONDS, Context, Read, Steps
 from journal._format.packing import encode
-from journal._format.records import ActionRow, CursorRow, WaitingCounts
+from journal._format.records import ActionRow, CircuitRow, CursorRow, WaitingCounts
 from journal._format.tables import DEFERRED_EVENTS, RESOLVED_EVENTS
 from journal._log.cursors import next_revision
+from recovery.scheduling.scheduler import Summary
 
 _CAUGHT_UP_SAVE_SECONDS: Final = 0.05
 """How soon a walk that has read all events saves its progress. Callers of `wait_for_cursor` are waiting for that."""
@@ -97,7 +98,9 @@ class Saver:
 
     def has_changes(self) -> bool:
         """Return whether `save` would write anything."""
-        return self._has_progressed() or bool(self._scheduler.changed_failures or self._resolutions or self._leftovers)
+        if self._has_progressed() or self._scheduler.has_changed_waits:
+            return True
+        return bool(self._scheduler.changed_failures or self._resolutions or self._leftovers)
 
     def moves_cursor(self) -> bool:
         """Return whether `save` would advance the cursor."""
@@ -167,10 +170,15 @@ class Saver:
         summary = scheduler.summary()
         waiting = None
         if summary.deferred or summary.failed:
-            waiting = WaitingCounts(**asdict(summary), first_stuck=self._attempts.first_stuck())
+            waiting = self._waiting_counts(summary)
             row = replace(row, active_at=self._ctx.now())  # The cursor may stay where it is for days.
         row = replace(row, unreadable=self._attempts.last_unreadable())
         return replace(row, read_through=max(scheduler.read_through, row.cursor), waiting=waiting)
+
+    def _waiting_counts(self, summary: Summary) -> WaitingCounts:
+        fields = asdict(summary)
+        fields["open_circuits"] = tuple(CircuitRow(**asdict(circuit)) for circuit in summary.open_circuits)
+        return WaitingCounts(**fields, first_stuck=self._attempts.first_stuck())
 
     def _changed_rows(self) -> Steps[deferred.Rows]:
         name = self._cursor.name

@@ -21,6 +21,7 @@ from starlette.routing import Route, Router
 import journal
 from journal import Accepted, Committed, Intent, Journal, NotPerformed, Uncertain
 from tests.integration.ui.support import ACTION_PATHS, HOSTILE, JARGON, LOST, LOST_KEY, PAGES, PAUSE, mounted, order
+from tests.support.airline import DOWN, Airline, passengers
 from tests.support.browser import serve
 from tests.support.checkout import DECLINED, Checkout
 from tests.support.cli import json_logger, run
@@ -28,6 +29,7 @@ from tests.support.incident import Invoices, report_success_late
 from tests.support.receipts import Receipts
 from tests.support.shell import paste
 from tests.support.shop import Shop
+from tests.support.stubs import RecordingLogger
 from tests.support.threads import wait_until
 from tests.support.volumes import Volume
 
@@ -468,6 +470,28 @@ def test_pages_of_a_stuck_order_tell_what_was_sent_and_what_waits(page: Page, tm
             placed.get_by_role("link", name="charge").click()
             expect(page.locator("#details")).to_contain_text("Attempts1")
     assert requests == ["charge"]
+
+
+def test_page_of_an_outage_names_the_provider_until_it_is_back(page: Page, tmp_path: Path) -> None:
+    log = RecordingLogger()
+    with journal.open(tmp_path / "journal", logger=log) as j, mounted(j, allow_writes=True) as client:
+        airline = Airline(j, log)
+        with airline.consumer():
+            airline.fail_without_a_streak(*passengers(4), step="payments", trouble=DOWN)
+            airline.book("ann", "bob", "cyd", steps=["seats", "payments"])
+            page.goto(str(client.base_url))
+            page.get_by_role("link", name="trips").first.click()
+            heading = page.locator("#heading")
+            expect(heading).to_contain_text("'payments' is at its in-doubt limit, and is holding back 3 streams")
+            expect(heading).to_contain_text("the other providers carry on")
+
+            del airline.troubles["payments"]
+            page.get_by_label("Retry all 4 streams").check()
+            page.locator("form", has_text="How should the consumer continue?").get_by_label("Reason").fill("it's back")
+            page.get_by_role("button", name="Apply").click()
+
+            airline.wait_for("ann", "bob", "cyd")
+            expect(heading).not_to_contain_text("holding back")
 
 
 def test_command_keeps_the_spaces_of_a_name_when_it_is_copied(page: Page, tmp_path: Path) -> None:

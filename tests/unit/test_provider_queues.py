@@ -1,0 +1,362 @@
+"""How the scheduler treats the events that need a named provider, without a journal or a clock."""
+
+import math
+from collections.abc import Hashable
+from dataclasses import dataclass
+
+import pytest
+from hypothesis import HealthCheck, settings, strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
+
+from recovery.scheduling.retry_queue import Backoff
+from recovery.scheduling.scheduler import UNORDERED, Scheduler
+from recovery.scheduling.turns import Turn
+
+HOUR = 3600
+
+
+@dataclass
+class Event:
+    """`steps` has the provider of each effect that has yet to succeed."""
+
+    key: Hashable
+    steps: list[str | None]
+    is_in_doubt: bool = False
+
+
+class Consumer:
+    """Drives a scheduler as the coordinator does. Its pauses last 1, 2, 4 seconds, and random probes take the oldest.
+
+    Attributes:
+        running: The turns that are in a request. One that comes to an open circuit ends at once.
+        attempts: The position of each event that has begun a request, in order.
+    """
+
+    def __init__(self, concurrency: int) -> None:
+        self.scheduler: Scheduler[str] = Scheduler(0, concurrency, lambda count: 2 ** (count - 1), lambda: 0.999)
+        self.now = 1.0
+        self.events: dict[int, Event] = {}
+        self.running: dict[int, Turn[str]] = {}
+        self.attempts: list[int] = []
+        self._answers: dict[int, list[str | None]] = {}
+
+    def add(self, *steps: str | None, key: Hashable = None, count: int = 1) -> int:
+        for _ in range(count):
+            position = self.scheduler.last_added + 1
+            self.events[position] = Event(key, list(steps))
+            self.scheduler.add(position, key, "data", 1)
+        return self.scheduler.last_added
+
+    def start(self) -> list[int]:
+        """Take every turn, and return the events that have begun a request."""
+        before = len(self.attempts)
+        for _ in range(10_000):
+            turn = self.scheduler.take(self.now)
+            if turn is None:
+                return self.attempts[before:]
+            self._answers[turn.position] = []
+            self.running[turn.position] = turn
+            self._continue(turn)
+        pytest.fail("the consumer would never sleep")
+
+    def succeed(self, *positions: int) -> None:
+        for position in positions:
+            event = self.events[position]
+            self._answers[position].append(event.steps.pop(0))
+            event.is_in_doubt = False
+            self._continue(self.running[position])
+
+    def fail(self, *positions: int, is_in_doubt: bool = False, delay: float = HOUR, retry_after: float = 0) -> None:
+        for position in positions:
+            event = self.events[position]
+            event.is_in_doubt = event.is_in_doubt or is_in_doubt
+            backoff = Backoff(self.now + delay, 1, event.is_in_doubt, event.steps[0])
+            self.scheduler.fail(self._end(position), backoff, self.now, retry_after)
+
+    def serve(self, provider: str) -> None:
+        """Let one new event settle at a healthy provider."""
+        position = self.add(provider)
+        self.start()
+        self.succeed(position)
+
+    def sleep(self) -> None:
+        self.now = max(self.now, self.scheduler.next_due())
+
+    def _continue(self, turn: Turn[str]) -> None:
+        event = self.events[turn.position]
+        has_answer = bool(self._answers[turn.position])
+        if not event.steps:
+            if not turn.is_outdated:
+                del self.events[turn.position]
+            self.scheduler.settle(self._end(turn.position), has_answer=has_answer)
+        elif (provider := event.steps[0]) in turn.open_circuits and not event.is_in_doubt:
+            self.scheduler.wait(self._end(turn.position), str(provider), has_answer=has_answer)
+        else:
+            self.attempts.append(turn.position)
+
+    def _end(self, position: int) -> Turn[str]:
+        self.scheduler.note_answers(filter(None, self._answers[position]))
+        return self.running.pop(position)
+
+
+def after_an_outage(concurrency: int, waiting: int) -> Consumer:
+    """Return a consumer whose bank has failed once for each worker and in one probe, which has paused the probes."""
+    consumer = Consumer(concurrency)
+    consumer.add("bank", count=concurrency + 1)
+    for _ in range(2):
+        consumer.fail(*consumer.start())
+    consumer.add("bank", count=waiting)
+    assert consumer.start() == []
+    return consumer
+
+
+def test_probes_go_to_the_newest_arrival_and_every_fourth_to_the_oldest() -> None:
+    consumer = after_an_outage(2, waiting=0)
+    oldest = consumer.add("bank")
+    probes = []
+    for _ in range(4):
+        newest = consumer.add("bank")
+        assert consumer.start() == []
+        consumer.sleep()
+        (probe,) = consumer.start()
+        consumer.fail(probe)
+        probes.append({newest: "newest", oldest: "oldest"}[probe])
+
+    assert sorted(probes) == ["newest", "newest", "newest", "oldest"]
+
+
+def test_each_settled_event_allows_one_more_attempt_with_up_to_half_of_the_workers() -> None:
+    consumer = after_an_outage(8, waiting=20)
+    hanging = []
+    for _ in range(6):
+        consumer.serve("mail")
+        consumer.start()
+        hanging.append(len(consumer.running))
+
+    assert hanging == [1, 2, 3, 4, 4, 4]
+
+
+def test_trials_and_retries_that_hang_leave_half_of_the_workers_together() -> None:
+    consumer = after_an_outage(8, waiting=20)
+    for _ in range(3):
+        consumer.serve("mail")
+    consumer.start()
+
+    for _ in range(4):
+        consumer.now += HOUR
+        consumer.start()
+        consumer.serve("mail")
+
+    assert len(consumer.running) == 4
+
+
+def test_hanging_retries_do_not_keep_a_circuit_from_being_probed() -> None:
+    consumer = after_an_outage(2, waiting=0)
+    consumer.now += HOUR
+    assert consumer.start() == [1]
+
+    position = consumer.add("bank")
+
+    assert consumer.start() == [position]
+
+
+def test_hanging_probe_does_not_keep_every_retry_from_starting() -> None:
+    consumer = after_an_outage(2, waiting=1)
+    consumer.sleep()
+    assert len(consumer.start()) == 1
+
+    consumer.now += HOUR
+
+    assert consumer.start() == [1]
+
+
+def test_failed_trials_do_not_open_the_breaker_of_the_whole_consumer() -> None:
+    consumer = after_an_outage(2, waiting=5)
+    consumer.serve("mail")
+    for _ in range(4):
+        consumer.fail(*consumer.start())
+        consumer.sleep()
+
+    assert not consumer.scheduler.summary().is_breaker_open
+
+
+def test_busy_group_does_not_starve() -> None:
+    """Each new event takes the head out of the provider's queue, just when a probe would be due."""
+    consumer = after_an_outage(2, waiting=0)
+    head = consumer.add("bank", key="busy")
+    for _ in range(20):
+        consumer.add("bank", count=2)
+        assert consumer.start() == []
+        consumer.add(key="busy")
+
+    assert head not in consumer.attempts
+    assert consumer.scheduler.summary().open_circuits[0].first_waiting == head
+
+
+def test_live_events_pass_a_provider_near_its_limit_while_other_traffic_keeps_the_workers_busy() -> None:
+    consumer = Consumer(4)
+    for _ in range(7):
+        consumer.serve("bank")
+        consumer.add("bank")
+        consumer.fail(*consumer.start(), is_in_doubt=True)
+    consumer.add("mail", count=3)
+    first, *_ = consumer.start()
+    live = consumer.add("bank")
+    assert consumer.start() == []
+
+    consumer.succeed(first)  # Only this one had started while the bank still had room for it.
+
+    assert consumer.start() == [live]
+
+
+def test_providers_take_turns() -> None:
+    consumer = Consumer(2)
+    for provider in ("bank", "mail"):
+        consumer.add(provider, count=3)
+        while started := consumer.start():
+            consumer.fail(*started)
+        consumer.serve("other")
+    banks = range(consumer.scheduler.last_added + 1, consumer.add("bank", count=5) + 1)
+    consumer.add("mail", count=5)
+    consumer.fail(*consumer.start())
+    consumer.fail(*consumer.start())
+    consumer.scheduler.note_answers(["bank", "mail"])
+
+    assert [position in banks for position in consumer.start()] in ([True, False], [False, True])
+
+
+def test_summary_names_the_ten_providers_with_the_oldest_waiting_events() -> None:
+    consumer = Consumer(2)
+    names = [f"bank {number}" for number in range(12)]
+    for name in names:
+        consumer.serve("mail")
+        consumer.add(name, count=4)
+        while started := consumer.start():
+            consumer.fail(*started, retry_after=HOUR)
+
+    assert [(each.provider, each.waiting) for each in consumer.scheduler.summary().open_circuits] == [
+        (name, 1) for name in names[:10]
+    ]
+
+
+PROVIDERS = ["bank", "bank", "bank", "mail", "sms", "ship", "tax", None]
+
+
+class AnyHistory(RuleBasedStateMachine):
+    """Adds, starts and ends events in any order, and checks the order, the limits and that everything settles."""
+
+    @initialize(concurrency=st.integers(2, 4))
+    def create(self, concurrency: int) -> None:
+        self.concurrency = concurrency
+        self.consumer = Consumer(concurrency)
+        self.scheduler = self.consumer.scheduler
+        self.keys: dict[int, Hashable] = {}
+        self.rows: set[int] = set()
+        self.has_exceptions = False  # whether the guarantee allows more doubts than a limit
+
+    @rule(
+        steps=st.lists(st.sampled_from(PROVIDERS), max_size=3),
+        key=st.sampled_from([None, None, None, "a", "b"]),
+        count=st.integers(1, 10),
+    )
+    def add(self, steps: list[str | None], key: Hashable, count: int) -> None:
+        for _ in range(count):
+            if self.scheduler.has_room():
+                self.keys[self.consumer.add(*steps, key=key)] = key
+        self.start()
+
+    @precondition(lambda self: self.keys.keys() - self.consumer.events.keys())
+    @rule(choice=st.integers(0, 100), provider=st.sampled_from(PROVIDERS), is_unordered=st.booleans())
+    def resend(self, choice: int, provider: str | None, is_unordered: bool) -> None:
+        settled = sorted(self.keys.keys() - self.consumer.events.keys())
+        position = settled[choice % len(settled)]
+        event = Event(UNORDERED, []) if is_unordered else Event(self.keys[position], [provider])
+        self.has_exceptions = self.has_exceptions or event.key not in (None, UNORDERED)
+        self.consumer.events[position] = event
+        self.scheduler.add_deferred(position, event.key)
+        self.start()
+
+    @precondition(lambda self: self.consumer.events)
+    @rule(choice=st.integers(0, 100))
+    def act_as_operator(self, choice: int) -> None:
+        positions = sorted(self.consumer.events)
+        self.scheduler.mark_outdated(positions[choice % len(positions)])
+        self.start()
+
+    @rule(seconds=st.sampled_from([0.5, 2, 100]))
+    def wait(self, seconds: float) -> None:
+        self.consumer.now += seconds
+        self.scheduler.defer_slow(self.consumer.now)
+        self.start()
+
+    @rule(how=st.sampled_from(["succeed", "fail", "throttle", "doubt", "doubt"]), count=st.integers(1, 12))
+    def end_some(self, how: str, count: int) -> None:
+        consumer = self.consumer
+        for _ in range(count):
+            if not consumer.running:
+                self.wait(100)
+            if not consumer.running:
+                return
+            position = min(consumer.running)
+            if how == "succeed":
+                consumer.succeed(position)
+            else:
+                is_new_doubt = how == "doubt" and not consumer.events[position].is_in_doubt
+                if is_new_doubt and consumer.running[position].kind == "retry":
+                    self.has_exceptions = True
+                consumer.fail(position, is_in_doubt=how == "doubt", delay=500, retry_after=5 * (how == "throttle"))
+            self.start()
+
+    def start(self) -> None:
+        consumer = self.consumer
+        for position in consumer.start():
+            key = consumer.events[position].key
+            same_group = [each for each, event in consumer.events.items() if key is not None and event.key == key]
+            assert position == min(same_group, default=position)
+        assert len(consumer.running) <= self.concurrency
+        assert self.scheduler.next_due() > consumer.now, "the consumer would never sleep"
+
+    @invariant()
+    def doubts_stay_within_the_limits(self) -> None:
+        if self.has_exceptions:
+            return
+        backoffs = map(self.scheduler.backoff, self.consumer.events)
+        doubts = [backoff.provider for backoff in backoffs if backoff and backoff.is_in_doubt]
+        assert len(doubts) <= 8 * self.concurrency
+        assert all(doubts.count(provider) <= 2 * self.concurrency for provider in PROVIDERS)
+
+    @invariant()
+    def saved_progress_loses_no_event(self) -> None:
+        scheduler, unsettled = self.scheduler, self.consumer.events.keys()
+        changed = scheduler.changed_deferrals
+        self.rows = (self.rows - changed) | set(filter(scheduler.is_deferred, changed))
+        scheduler.mark_saved()
+
+        assert scheduler.settled_through(0) == min(unsettled, default=scheduler.last_added + 1) - 1
+        assert {each for each in unsettled if each <= scheduler.read_through} <= self.rows <= unsettled
+
+    def teardown(self) -> None:
+        """Check that every event settles, if the failures stop and the consumer sleeps as it is told to."""
+        if not hasattr(self, "consumer"):  # An example may end before `create`.
+            return
+        consumer = self.consumer
+        for _ in range(10_000):
+            self.start()
+            if consumer.running:
+                consumer.succeed(min(consumer.running))
+            elif consumer.events:
+                assert self.scheduler.next_due() < math.inf
+                consumer.sleep()
+            else:
+                assert self.scheduler.summary().open_circuits == ()
+                return
+        pytest.fail("an event never started")
+
+
+TestAnyHistory = AnyHistory.TestCase
+TestAnyHistory.settings = settings(
+    stateful_step_count=30,
+    max_examples=settings().max_examples // 2,
+    deadline=None,
+    suppress_health_check=[HealthCheck.too_slow],
+)
