@@ -209,6 +209,125 @@ def test_live_events_pass_a_provider_near_its_limit_while_other_traffic_keeps_th
     assert consumer.start() == [live]
 
 
+def with_doubts(concurrency: int, provider: str | None, count: int) -> Consumer:
+    """Return a consumer whose events in doubt have failed between successes, so that no breaker is open."""
+    consumer = Consumer(concurrency)
+    for _ in range(count):
+        consumer.add(provider)
+        consumer.fail(*consumer.start(), is_in_doubt=True)
+        if provider is not None:
+            consumer.scheduler.note_answers([provider])
+        if not consumer.scheduler.summary().is_at_limit:
+            consumer.serve("other")
+    return consumer
+
+
+def test_retry_in_doubt_does_not_take_a_second_place_under_the_limit() -> None:
+    consumer = with_doubts(2, "bank", 3)
+    consumer.now += HOUR
+    assert consumer.start() == [1]
+
+    live = consumer.add("bank")
+
+    assert consumer.start() == [live]
+
+
+def test_waiting_event_does_not_start_at_the_limit_of_the_whole_consumer() -> None:
+    consumer = with_doubts(2, None, 3)
+    consumer.add("bank", count=4)
+    while started := consumer.start():
+        consumer.fail(*started)
+    consumer.serve("other")
+    consumer.fail(*consumer.start())
+    consumer.add("bank")
+    consumer.add(None)
+    consumer.fail(*consumer.start(), is_in_doubt=True)
+
+    consumer.now += 100
+
+    assert consumer.scheduler.summary().is_at_limit
+    assert consumer.start() == []
+
+
+def test_throttled_retry_ends_the_attempts_that_other_traffic_allows() -> None:
+    consumer = after_an_outage(2, waiting=5)
+    consumer.scheduler.set_backoff(1, Backoff(consumer.now, 1, provider="bank"))
+    consumer.fail(*consumer.start(), retry_after=HOUR)
+
+    consumer.serve("mail")
+
+    assert consumer.start() == []
+
+
+def test_answer_before_a_wait_closes_the_breaker_of_the_whole_consumer() -> None:
+    consumer = after_an_outage(2, waiting=0)
+    position = consumer.add("mail", "bank")
+    assert (consumer.scheduler.summary().is_breaker_open, consumer.start()) == (True, [position])
+
+    consumer.succeed(position)
+
+    assert not consumer.scheduler.summary().is_breaker_open
+
+
+def test_action_during_a_turn_that_ends_in_a_wait_gives_the_event_another_turn() -> None:
+    consumer = after_an_outage(2, waiting=0)
+    position = consumer.add("mail", "bank")
+    consumer.start()
+    consumer.scheduler.mark_outdated(position)
+
+    consumer.succeed(position)
+
+    turn = consumer.scheduler.take(consumer.now)
+    assert turn is not None
+    assert turn.position == position
+
+
+def test_resend_does_not_inherit_the_wait_of_a_later_event_that_was_running() -> None:
+    consumer = after_an_outage(2, waiting=0)
+    resent = consumer.add("mail", key="ann")
+    consumer.succeed(*consumer.start())
+    consumer.add("bank")
+    consumer.fail(*consumer.start())  # The success has allowed this attempt.
+    later = consumer.add("mail", "bank", key="ann")
+    consumer.start()
+    consumer.events[resent] = Event("ann", ["mail"])
+    consumer.scheduler.add_deferred(resent, "ann")
+
+    consumer.succeed(later)
+
+    assert consumer.start() == [resent]
+
+
+def test_waiting_head_of_a_long_group_is_exempt_once_an_event_in_doubt_joins_it() -> None:
+    """After a restart with another `ordered_by`, the consumer may read that event only later."""
+    consumer = after_an_outage(2, waiting=0)
+    head = consumer.add("bank", key="ann")
+    consumer.add(key="ann", count=20)
+    assert consumer.start() == []
+
+    consumer.scheduler.set_backoff(consumer.scheduler.last_added + 1, Backoff(0, 1, is_in_doubt=True, provider="bank"))
+    consumer.add("bank", key="ann")
+
+    assert consumer.start() == [head]
+
+
+def test_waiting_event_does_not_overtake_an_earlier_one_without_a_key() -> None:
+    consumer = after_an_outage(2, waiting=0)
+    resent = consumer.add("mail")
+    consumer.succeed(*consumer.start())
+    consumer.add("bank")
+    consumer.fail(*consumer.start())  # The success has allowed this attempt.
+    waiting = consumer.add("bank")
+    assert consumer.start() == []
+    consumer.events[resent] = Event(UNORDERED, ["mail"])
+    consumer.scheduler.add_deferred(resent, UNORDERED)
+    consumer.now += 100
+
+    assert consumer.start() == [resent]
+    consumer.succeed(resent)
+    assert consumer.start() == [waiting]
+
+
 def test_providers_take_turns() -> None:
     consumer = Consumer(2)
     for provider in ("bank", "mail"):
