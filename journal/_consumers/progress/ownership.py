@@ -119,11 +119,12 @@ class OwnedCursor(CursorView):
         if not self.row.owner and not self._has_asked:
             return
         handle = self._ctx.store.owner
+        now = self._ctx.now()
 
         def decide(reader: _storage.Reader, _: object) -> _storage.Write:
             row = self.read(reader)
             if row is not None and row.owner == handle:
-                return self._write(replace(row, owner=0, crashes=0))
+                return self._write(replace(row, owner=0, crashes=0, active_at=max(row.active_at, now)))
             # Withdraw our request, or the owner would give the cursor to a handle that no longer runs the consumer.
             if row is not None and row.successor == handle:
                 return self._write(replace(row, successor=0))

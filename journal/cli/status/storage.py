@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from journal._operator.reports.headline import is_outbox_overdue
 from journal.admin import Status
 from journal.cli import common
 from journal.cli.sections import print_paragraph, print_section, print_text
@@ -34,5 +35,7 @@ def _print_outbox(report: Report, status: Status) -> None:
         )
     if status.outbox > status.unchecked:
         print_paragraph("Waiting entries are appended by a running consumer, or by the next recover() or drain().")
+    if is_outbox_overdue(status) and not status.unchecked:
+        print_paragraph("A consumer isn't running. Start it, or delete its cursor if it is no longer needed.")
     if status.outbox_refused:
         print_paragraph("To see why entries were refused:", f"journal store outbox {report.path}")

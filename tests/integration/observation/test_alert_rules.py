@@ -23,6 +23,8 @@ GUIDE = Path(__file__).parents[3] / "docs/operate/monitor.md"
 MINUTE = timedelta(minutes=1)
 PAGE = "JournalNeedsOperator"
 TICKET = "JournalHasUncertainEffects"
+CONSUMER = "orders"
+"""The consumer that the guide's rules expect."""
 
 
 class Prometheus:
@@ -97,11 +99,54 @@ def lose_mails(j: Journal, count: int) -> None:
 
     for _ in range(count):
         j.append(f"order-{j.head()}", "placed", op_id="place")
-    while j.recover("mails", intents=mails, start="beginning").stopped:
+    while j.recover(CONSUMER, intents=mails, start="beginning").stopped:
         pass
 
 
+def run_worker(j: Journal) -> None:
+    """Start a worker, let it catch up, and stop it."""
+    with j.consumer(CONSUMER, intents=lambda _: [], start="beginning"):
+        j.wait_for_cursor(CONSUMER, j.head())
+
+
+def test_dead_worker_pages_but_a_restart_does_not(j: Journal, prometheus: Prometheus) -> None:
+    run_worker(j)
+    j.append("ann", "withdrawn", op_id="withdraw")
+    prometheus.pass_minutes(4)
+    prometheus.expect()
+    run_worker(j)
+    prometheus.pass_minutes(20)
+    prometheus.expect()
+
+    j.append("bob", "withdrawn", op_id="withdraw")
+    prometheus.pass_minutes(6)
+    prometheus.expect("JournalConsumerIsBehind")
+    prometheus.pass_minutes(4)
+    prometheus.expect("JournalConsumerIsBehind", PAGE)
+
+    run_worker(j)
+    prometheus.pass_minutes(1)
+    prometheus.expect()
+
+    prometheus.check()
+
+
+def test_worker_that_has_never_started_pages(j: Journal, prometheus: Prometheus) -> None:
+    j.append("ann", "withdrawn", op_id="withdraw")
+    prometheus.pass_minutes(4)
+    prometheus.expect()
+    prometheus.pass_minutes(2)
+    prometheus.expect("JournalConsumerIsMissing")
+
+    run_worker(j)
+    prometheus.pass_minutes(1)
+    prometheus.expect()
+
+    prometheus.check()
+
+
 def test_mail_of_unknown_fate_opens_a_ticket(j: Journal, prometheus: Prometheus) -> None:
+    lose_mails(j, 0)
     prometheus.pass_minutes(10)
     prometheus.expect()
 
@@ -150,7 +195,7 @@ def test_outage_in_which_every_order_expires_pages_until_a_charge_succeeds(j: Jo
         j.append(order, "booked", op_id="book")
         j.schedule(order, "expired", op_id="deadline", after=3 * MINUTE)
         for _ in range(4):
-            j.recover("payments", intents=payments, start="beginning")
+            j.recover(CONSUMER, intents=payments, start="beginning")
             prometheus.pass_minutes(1)
 
     for _ in range(11):

@@ -119,7 +119,7 @@ def test_failure_in_doubt_is_a_warning_until_its_printed_command_has_run(
     j.close()
     status = run("status", location)
     assert status.exit_code == 0
-    assert status.stdout.splitlines()[0].endswith(" 1 failed effect may have happened.")
+    assert " 1 failed effect may have happened." in status.stdout.splitlines()[0]
     assert run_json("status", location)[0]["failed_in_doubt"] == ["charge"]
 
     _, _, advice = status.stdout.partition("If it happened" if has_happened else "If it didn't happen")
