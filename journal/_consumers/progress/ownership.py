@@ -193,7 +193,7 @@ class OwnedCursor(CursorView):
 
     def _read_whether_free(self, store: _storage.Store) -> tuple[CursorRow, bool]:
         row = self.check_usable(self.read(store))
-        if row.kind == RECOVER_KIND:  # Its `owner` only serves to count crashes.
+        if row.kind == RECOVER_KIND:  # Earlier releases gave it an `owner`, but only to count crashes.
             return row, True
         is_offered = row.is_resting and row.cursor != self._orphaned_at
         return row, row.owner == store.owner or is_offered or not is_running(store, row)

@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from journal import Committed, Intent, Journal, NotPerformed, Retry
+import journal
+from journal import Committed, Intent, Journal, NotPerformed, Retry, Settled
 from journal.admin import CursorStatus
 from tests.support.async_adapter import blocking
 from tests.support.consumers import run_projection
@@ -49,6 +50,9 @@ class Bank:
     def start_and_stop_worker(self, **options: Any) -> None:
         with self.worker(**options):
             pass
+
+    def recover(self) -> Settled:
+        return self.j.recover("payouts", intents=self.intents)
 
     def status(self) -> CursorStatus:
         (cursor,) = self.admin.consumers()
@@ -139,7 +143,7 @@ def test_paused_consumer_needs_no_process_until_five_minutes_after_it_is_resumed
 
 
 def test_nightly_recover_needs_no_process(bank: Bank, clock: Clock) -> None:
-    bank.j.recover("payouts", intents=bank.intents)
+    bank.recover()
     bank.withdraw("ann")
 
     clock.advance(23 * HOUR)
@@ -174,3 +178,96 @@ def test_five_minutes_count_from_the_end_of_a_long_backoff(bank: Bank, clock: Cl
     assert bank.alarm() is None
     clock.advance(MINUTE)
     assert bank.alarm() == "unattended"
+
+
+# A named `recover` on the cursor of a consumer
+
+
+def queue_retry(bank: Bank) -> int:
+    position = bank.withdraw("ann")
+    bank.admin.park_event("payouts", position, force=True, **BY)
+    bank.admin.retry_consumer("payouts", position=position, **BY)
+    return position
+
+
+@pytest.mark.parametrize("work", ["new event", "retry"])
+def test_recover_leaves_the_alarm_of_a_consumer_on(bank: Bank, clock: Clock, work: str) -> None:
+    bank.start_and_stop_worker()
+    if work == "retry":
+        queue_retry(bank)
+    else:
+        bank.withdraw("ann")
+    assert bank.recover().ran == 1
+
+    bank.withdraw("bob")
+    clock.advance(5 * MINUTE)
+
+    assert bank.alarm() == "unattended"
+
+
+def test_advised_call_hands_the_cursor_to_a_nightly_recover(bank: Bank, clock: Clock) -> None:
+    with bank.worker():
+        bank.j.wait_for_cursor("payouts", bank.withdraw("ann"))
+    bank.withdraw("bob")
+    clock.advance(HOUR)
+    assert "j.save_cursor(name, j.cursor(name))" in str(bank.status().advice)
+
+    bank.j.save_cursor("payouts", bank.j.cursor("payouts"))
+    assert bank.alarm() is None
+    bank.recover()
+    bank.withdraw("cy")
+    clock.advance(23 * HOUR)
+
+    assert (bank.alarm(), bank.pay.count) == (None, 2)
+
+
+def test_slow_recover_before_the_worker_starts_is_no_alarm(bank: Bank, clock: Clock) -> None:
+    alarms = []
+
+    def pay_slowly() -> None:
+        clock.advance(10 * MINUTE)
+        alarms.append(bank.alarm())
+
+    def steps(event: Committed) -> Iterator[Intent]:
+        yield Intent(event.effect_key("pay"), pay_slowly, idempotent="forever")
+        alarms.append(bank.alarm())
+
+    bank.start_and_stop_worker()
+    bank.withdraw("ann")
+
+    bank.j.recover("payouts", intents=steps)
+
+    assert alarms == [None, None]
+
+
+def test_recover_that_keeps_failing_does_not_hide_a_dead_worker(bank: Bank, clock: Clock) -> None:
+    during_attempts, between_attempts = [], []
+
+    def fail() -> None:
+        during_attempts.append(bank.alarm())
+        raise NotPerformed("the bank is closed")
+
+    bank.start_and_stop_worker()
+    bank.pay = Stub(fail)
+    bank.withdraw("ann")
+    for _ in range(3):
+        bank.recover()
+        between_attempts.append(bank.alarm())
+        clock.advance(3 * MINUTE)
+
+    assert during_attempts == between_attempts == [None, None, "unattended"]
+
+
+@pytest.mark.postgres
+def test_interrupted_retry_of_recover_does_not_keep_a_worker_out(postgres_url: str) -> None:
+    with journal.open(postgres_url) as script, journal.open(postgres_url) as service:
+        interrupted, bank = Bank(script), Bank(service)
+        bank.start_and_stop_worker()
+        queue_retry(bank)
+        interrupted.pay = Stub(Shutdown())
+        with pytest.raises(Shutdown):
+            interrupted.recover()
+        assert not bank.status().is_running
+
+        with bank.worker():
+            wait_until(lambda: bank.pay.count == 1)
