@@ -16,8 +16,9 @@ log_entries         the records of the log, as an operator sees them
 missing_effects     the effects that are missing since a restore
 moves               the text that describes a cursor's move, or the change of a stream's events
 overview            the state of the whole journal, for `Admin.status`
-permanent_failures  the permanent failures of consumers, and the effects that have had many in a row
+permanent_failures  the permanent failures of consumers
 restore_steps       the short form of the restore checklist
+runs                the kinds of effect that have failed, or were unwanted, ten times in a row
 stalls              the consumers that hang, crash or do not run
 timers              what is wrong with the timers, and what to do about it
 waiting             the events that wait in a consumer with several workers, and how many of them a status reads
