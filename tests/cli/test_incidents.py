@@ -20,11 +20,11 @@ from tests.support.incident import Invoices, Outage
 def test_outage_is_one_group_that_one_command_retries(invoices: Invoices, command: Command) -> None:
     invoices.fail("in-1", "in-2", "in-3", failure=PermissionError)
     invoices.fail("lost")
-    (group,) = set(re.findall(r"Group: +(\w+)\n", command("status", 1).stdout))
+    (group,) = set(re.findall(r"Group: +(\w+)\n", command("status").stdout))
     resend = f"resolve --all --failed --group {group} --not-performed refused --resend"
 
     assert "now paused" in command("pause collect --reason outage --actor ann").stdout
-    assert "Paused:   by ann" in command("status", 1).stdout
+    assert "Paused:   by ann" in command("status").stdout
     assert len(command(f"{resend} --dry-run --json").stdout.splitlines()) == 3
     assert "resolved 3 effects" in command(f"{resend} --reason fixed").stdout
     invoices.recover()
@@ -41,7 +41,7 @@ def test_outage_of_a_mailer_is_cleared_with_one_command(tmp_path: Path, lost: Co
     with Outage(tmp_path / "j", lost) as outage:
         status = run("status", outage.location).stdout
         screen = "\n".join(line[:80] for line in status.splitlines())
-        assert re.search(r"Uncertain effects \(24\)\n.*\n +Error: +HTTPStatusError: .*504", screen)
+        assert re.search(r"block nothing \(24\)\n.*\n +Error: +HTTPStatusError: .*504", screen)
         assert not re.search(
             "stalled|unresolved|unfinished|intent|proof", status + run("status", "--help").stdout, re.IGNORECASE
         )

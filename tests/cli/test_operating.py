@@ -28,7 +28,7 @@ def test_uncertain_charges_are_found_and_resent_in_bulk(invoices: Invoices, comm
     invoices.fail("in-1", "in-2")
     group = only_group(invoices)
     invoices.fail("in-3", failure=OSError)
-    assert '["charge","in-2"]' in command("status", 1).stdout
+    assert '["charge","in-2"]' in command("status").stdout
     assert 'op_id "in-1"' in command("show \"('charge', 'in-1')\"").stdout
     resend = f"resolve --all --group {group} --not-performed lost --resend --reason checked --json"
 

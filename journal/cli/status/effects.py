@@ -5,14 +5,15 @@ from __future__ import annotations
 import json
 import shlex
 from collections import defaultdict
+from collections.abc import Iterator
 from datetime import datetime
 from typing import Final
 
 from journal._effects import ledger
 from journal._effects.after_restore import logged_effects
-from journal._operator.reports.details import unwanted_groups
-from journal._operator.reports.effect_states import state_of
-from journal._operator.reports.permanent_failures import IN_DOUBT_ADVICE, UNWANTED_ADVICE
+from journal._operator.reports.details import effect_detail, unwanted_groups
+from journal._operator.reports.effect_states import CONTINUED_ADVICE, state_of
+from journal._operator.reports.permanent_failures import IN_DOUBT_ADVICE, REPEATED_ADVICE, UNWANTED_ADVICE
 from journal._support.times import to_nanoseconds
 from journal.admin import Duplicate, EffectDetail, Status
 from journal.cli import common
@@ -28,12 +29,14 @@ _PERMANENT_FAILURES_MAX: Final = 3
 """Most permanent failures, such as declined cards, don't need an operator."""
 _UNCERTAIN_MAX: Final = 500
 """The most uncertain effects that are grouped without `--full`, because each takes several reads."""
+_CONTINUED_MAX: Final = 50
+"""The same for continued effects, of which a healthy service may have thousands."""
 
 
 def print_problems(report: Report, status: Status) -> None:
     """Print a section for each kind of effect that needs an operator, or may need one."""
-    if status.uncertain:
-        _print_uncertain(report, status.uncertain)
+    if status.uncertain and report.uncertain.urgent:
+        _print_uncertain(report, report.uncertain.urgent)
     if status.hung_effects:
         _print_hung(report, status)
     if status.duplicates:
@@ -42,6 +45,8 @@ def print_problems(report: Report, status: Status) -> None:
         _print_repeated_failures(report, status.latest_errors)
     if status.unwanted_in_a_row:
         _print_repeatedly_unwanted(report, status.unwanted_in_a_row)
+    if status.uncertain and report.uncertain.continued:
+        _print_continued(report, report.uncertain.continued)
 
 
 def print_permanent_failures(report: Report, consumer: str, failures: list[EffectEvent]) -> None:
@@ -107,14 +112,10 @@ def running_facts(report: Report, effect: RunningEffect, now: datetime) -> Facts
 
 
 def _print_repeated_failures(report: Report, latest_errors: dict[str, str]) -> None:
-    print_section("Repeated permanent failures")
+    print_section("Repeatedly failing effects")
     for name in report.entries(list(latest_errors)):
         print_facts({"Effect": f"{name!r} (ten in a row)", "Error": shorten(latest_errors[name])})
-    print_paragraph(
-        "That is the latest error. Check whether the failures have a common cause, such as an expired API key. "
-        "This alarm ends when the effect succeeds, for example for a test order. "
-        "If a failure wasn't handled by on_permanent_failure, resolving or dismissing it ends the alarm too."
-    )
+    print_paragraph(f"That is the latest error. {REPEATED_ADVICE}")
 
 
 def _print_repeatedly_unwanted(report: Report, names: list[str]) -> None:
@@ -134,26 +135,46 @@ def _print_repeatedly_unwanted(report: Report, names: list[str]) -> None:
             )
 
 
-def _print_uncertain(report: Report, count: int) -> None:
-    print_section(f"Uncertain effects ({count:,})")
-    for group in report.entries(_read_uncertain_groups(report)):
-        size = common.format_count(len(group), "effect")
-        print_facts({"Group": f"{group[0].group} ({size})", "Error": shorten(group[0].cause)})
-        print_values("Effects", [_describe_uncertain(report, effect) for effect in group[: report.limit]])
-        print_values("Keys", [effect.call for effect in group[: report.limit]])  # The commands only name the group.
-        report.print_omitted(len(group))
+def _print_uncertain(report: Report, states: list[ledger.State]) -> None:
+    print_section(f"Uncertain effects ({len(states):,})")
+    for group in _list_groups(report, states, _UNCERTAIN_MAX):
         report.advise_on(group)
         resolutions.print_for_group(report, group)
-    report.print_omitted(count, _UNCERTAIN_MAX)
 
 
-def _read_uncertain_groups(report: Report) -> list[list[EffectDetail]]:
-    admin = report.admin
-    effects = admin.attention(limit=None) if report.is_full else admin._shown_attention(_UNCERTAIN_MAX)  # noqa: SLF001 - it reads less
+def _print_continued(report: Report, states: list[ledger.State]) -> None:
+    print_section(f"Uncertain effects that block nothing ({len(states):,})")
+    for group in _list_groups(report, states, _CONTINUED_MAX):
+        report.advise(CONTINUED_ADVICE)
+        resolutions.print_for_group(report, group)
+        resolutions.print_for_unchecked(report, group[0].group)
+
+
+def _list_groups(report: Report, states: list[ledger.State], limit: int) -> Iterator[list[EffectDetail]]:
+    """Print each group among the first `limit` effects, and yield it so that the caller can add its advice."""
+    shown = states if report.is_full else states[:limit]
+    is_partial = len(shown) < len(states)
     groups: defaultdict[str, list[EffectDetail]] = defaultdict(list)
-    for effect in effects:
+    for state in shown:
+        effect = effect_detail(report.store, state, report.indexes)
         groups[effect.group].append(effect)
-    return list(groups.values())
+    for group in report.entries(list(groups.values())):
+        _print_group(report, group, is_partial=is_partial)
+        yield group
+    if is_partial:
+        print()
+        report.print_omitted(len(states), limit)
+
+
+def _print_group(report: Report, group: list[EffectDetail], *, is_partial: bool) -> None:
+    size = common.format_count(len(group), "effect")
+    if is_partial:
+        size = f"at least {size}"
+    print_facts({"Group": f"{group[0].group} ({size})", "Error": shorten(group[0].cause)})
+    print_values("Effects", [_describe_uncertain(report, effect) for effect in group[: report.limit]])
+    print_values("Keys", [effect.call for effect in group[: report.limit]])  # The commands only name the group.
+    if not is_partial:
+        report.print_omitted(len(group))
 
 
 def _describe_uncertain(report: Report, effect: EffectDetail) -> str:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
+from functools import cached_property
 from typing import Final
 
 from journal import Key
 from journal._codec.text import format_second, one_line, truncate
 from journal._operator.reports import labels
+from journal._operator.reports.details import UncertainEffects, uncertain_effects
 from journal._operator.reports.effect_states import ADVICE, state_of
 from journal._support.generics import T
 from journal.admin import Admin, EffectDetail
@@ -41,6 +43,12 @@ class Report:
         self.is_full = is_full
         self.limit = None if is_full else _LISTED_MAX
         self._given_advice: set[str] = set()
+
+    @cached_property
+    def uncertain(self) -> UncertainEffects:
+        """The effects to check with their providers, which are read at the first use."""
+        now = self.admin._ctx.now()  # noqa: SLF001 - the journal's clock is private to users
+        return uncertain_effects(self.store, now, self.indexes, is_complete=self.is_full)
 
     def command(self, name: str, target: Key, options: str = "") -> str:
         """Return a command line that acts on an effect or a consumer of this journal."""

@@ -92,6 +92,14 @@ def print_for_group(report: Report, effects: list[EffectDetail]) -> None:
         print_paragraph("To resolve this group, one effect at a time:", resolve)
 
 
+def print_for_unchecked(report: Report, group: str) -> None:
+    """Print the command that takes a group of harmless effects off the list."""
+    print_paragraph(
+        "If they aren't worth checking, record that their outcome is unknown:",
+        f"journal resolve {report.path} --group {group} --all --uncertain --reason 'not worth checking'",
+    )
+
+
 def _print_bulk_commands(resolve: str, stored_reason: str | None) -> None:
     match stored_reason:
         case "proof-rejected":

@@ -74,7 +74,7 @@ def test_notice_of_ten_handled_failures_says_how_it_ends(agency: Agency) -> None
     status = command(agency, "status", agency.j.path)
 
     assert status.exit_code == 1
-    assert "ends when an effect succeeds" in page(agency, "/")
+    assert "ends when the effect succeeds" in page(agency, "/")
     assert "ends when the effect succeeds" in " ".join(status.stdout.split())
 
 

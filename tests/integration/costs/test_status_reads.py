@@ -14,7 +14,8 @@ from journal._backends.lmdb.store import LmdbStore
 from journal.contrib.prometheus import JournalCollector
 from tests.integration.ui.support import mounted
 from tests.support.cli import run
-from tests.support.tenants import BY, EAGER, Tenants
+from tests.support.stubs import Stub
+from tests.support.tenants import BY, EAGER, PATIENT, Tenants
 
 Measure = Callable[[Path], dict[str, int]]
 
@@ -110,3 +111,36 @@ def test_reports_read_neither_the_events_behind_a_stream_nor_their_dismissals(tm
     assert max(waiting["command"], waiting["status"], waiting["overview"]) < 500
     assert max(dismissed["status"], dismissed["overview"]) < 500
     assert dismissed["command"] < 1.5 * count
+
+
+def lose_mails(location: Path, count: int) -> None:
+    """Let every second of twice `count` further mails time out, behind an event that keeps the cursor before them."""
+
+    def mails(event: journal.Committed) -> list[journal.Intent]:
+        errors = {"lost": TimeoutError("no answer"), "blocked": journal.NotPerformed("no such mailbox")}
+        send = Stub(errors.get(event.data))
+        return [journal.Intent(event.effect_key("mail"), send, idempotent=False, on_uncertain="continue")]
+
+    with journal.open(location) as j:
+        j.append("gone", "blocked", op_id="order")
+        fates = ["lost", "sent"] * count
+        last = j.append_all("orders", [(f"{count}-{number}", fate) for number, fate in enumerate(fates)])[-1]
+        # Unlike a consumer, these calls don't pause after each timeout.
+        j.save_cursor("mails", last.position - len(fates))
+        while j.recover("mails", intents=mails).stopped:
+            pass
+        j.save_cursor("mails", 0)
+        with j.consumer("mails", intents=mails, retry=PATIENT, concurrency=8):
+            j.wait_for_cursor("mails", last.position, only=True, timeout=120)
+        assert (j.admin.status().needs_operator, j.admin.consumers()[0].blocked_groups) == (False, 1)
+
+
+def test_reports_only_scan_the_continued_effects(tmp_path: Path, measure: Measure) -> None:
+    lose_mails(tmp_path, 260)
+    few = measure(tmp_path)
+    lose_mails(tmp_path, 300)
+    many = measure(tmp_path)
+
+    rows_per_effect = {name: (many[name] - few[name]) / 300 for name in few}
+    assert rows_per_effect["status"] < 1.1
+    assert max(rows_per_effect["command"], rows_per_effect["overview"]) < 2.1

@@ -92,13 +92,15 @@ def prometheus(j: Journal, clock: ManualClock, tmp_path: Path, monkeypatch: pyte
     return Prometheus(j, clock, tmp_path)
 
 
-def lose_mails(j: Journal, count: int) -> None:
+def send_mails(j: Journal, fates: list[str]) -> None:
     def mails(event: Committed) -> list[Intent]:
-        send = Stub(TimeoutError("no answer"))
+        if event.data is None:
+            return []
+        send = Stub(TimeoutError("no answer") if event.data == "lost" else None)
         return [Intent(event.effect_key("mail"), send, idempotent=False, on_uncertain="continue")]
 
-    for _ in range(count):
-        j.append(f"order-{j.head()}", "placed", op_id="place")
+    for fate in fates:
+        j.append(f"order-{j.head()}", fate, op_id="place")
     while j.recover(CONSUMER, intents=mails, start="beginning").stopped:
         pass
 
@@ -145,31 +147,38 @@ def test_worker_that_has_never_started_pages(j: Journal, prometheus: Prometheus)
     prometheus.check()
 
 
-def test_mail_of_unknown_fate_opens_a_ticket(j: Journal, prometheus: Prometheus) -> None:
-    lose_mails(j, 0)
+def test_scattered_mails_of_unknown_fate_only_open_a_ticket(j: Journal, prometheus: Prometheus) -> None:
+    send_mails(j, ["sent"])
     prometheus.pass_minutes(10)
     prometheus.expect()
 
-    lose_mails(j, 1)
-    prometheus.pass_minutes(20)
-    prometheus.expect(TICKET)
+    for number in range(30):
+        send_mails(j, ["sent", "lost"])
+        j.append_all(f"views-{number}", [(str(view), None) for view in range(200)])
+        send_mails(j, [])
+        prometheus.pass_minutes(2)
+        prometheus.expect(*([TICKET] if number >= 7 else []))
 
-    (mail,) = j.admin.attention()
-    j.admin.resolve(mail.record.key, journal.Accepted(None), actor="ann", reason="it is in the mail server's log")
+    positions = [mail.record.position for mail in j.admin.attention()]
+    assert j.admin.resolve_all(positions, journal.Uncertain(), actor="ann", reason="not worth checking").changed == 30
     prometheus.pass_minutes(1)
     prometheus.expect()
 
     prometheus.check()
 
 
-def test_ten_mails_of_unknown_fate_page(j: Journal, prometheus: Prometheus) -> None:
-    lose_mails(j, 9)
+def test_ten_mails_of_unknown_fate_in_a_row_page_until_one_is_sent(j: Journal, prometheus: Prometheus) -> None:
+    send_mails(j, ["lost"] * 9)
     prometheus.pass_minutes(20)
     prometheus.expect(TICKET)
 
-    lose_mails(j, 1)
+    send_mails(j, ["lost"])
     prometheus.pass_minutes(6)
     prometheus.expect(TICKET, PAGE)
+
+    send_mails(j, ["sent"])
+    prometheus.pass_minutes(1)
+    prometheus.expect(TICKET)
 
     prometheus.check()
 

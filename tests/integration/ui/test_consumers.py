@@ -350,7 +350,7 @@ def test_overview_reports_a_run_of_permanent_failures_and_an_old_park(page: Page
         clock.advance(7 * 86_400)
 
         page.goto(str(client.base_url))
-        expect(page.locator("#attention")).to_contain_text("The last ten effects of mail failed permanently")
+        expect(page.locator("#attention")).to_contain_text("The last ten effects of mail failed.")
         expect(page.locator("#attention")).not_to_contain_text("No action required.")
         page.locator(".notice", has_text="parked for a week").get_by_role("link").click()
         expect(page.locator("#history")).to_contain_text("ana: later")
