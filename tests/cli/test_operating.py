@@ -42,6 +42,18 @@ def test_uncertain_charges_are_found_and_resent_in_bulk(invoices: Invoices, comm
     assert "no uncertain effect matches" in command(resend, 1).stderr
 
 
+def test_prefix_records_unknown_outcomes_without_a_group(invoices: Invoices, command: Command) -> None:
+    invoices.fail("in-1")
+    invoices.fail("in-2", failure=OSError)
+    invoices.fail("other")
+    resolve = "resolve --all --reason old"
+
+    assert "--all needs --group" in command(f"{resolve} --uncertain", 2).stderr
+    assert "--all needs --group" in command(f"{resolve} --prefix charge --not-performed lost", 2).stderr
+    assert "resolved 1 effect" in command(f"""{resolve} --prefix '["charge","other"]' --uncertain""").stdout
+    assert "resolved 2 effects" in command(f"{resolve} --prefix charge --uncertain").stdout
+
+
 def test_plain_prefix_selects_tuple_keys_unless_a_string_key_has_it(invoices: Invoices, command: Command) -> None:
     invoices.fail("in-1", "in-2")
     assert len(command("effects --prefix charge --json").stdout.splitlines()) == 2
