@@ -62,8 +62,7 @@ def print_permanent_failures(report: Report, consumer: str, failures: list[Effec
             "Group": effect.group if effect else None,
         }
         print_facts(facts)
-        if logged_effects.has_lost_success(report.store, failure.key):
-            print_text("The old logs show that it succeeded later, but a restore has lost that record.")
+        _print_lost_success(report, failure)
         if effect:
             shown.append(effect)
     report.advise_on(shown)
@@ -84,6 +83,7 @@ def print_failures_in_doubt(report: Report, failures: list[ledger.State]) -> Non
             "Error": shorten(failure.error),
         }
         print_facts(facts)
+        _print_lost_success(report, failure)
         resolve = report.command("resolve", failure.key, f"--at {failure.position}")
         print_paragraph(
             "If it happened (replace null with the result's JSON if your code uses it):",
@@ -99,6 +99,11 @@ def print_failures_in_doubt(report: Report, failures: list[ledger.State]) -> Non
                 "If it didn't happen, record that. The next call with its key will then run it again:",
                 f"{resolve} --not-performed {resolutions.CHECKED}",
             )
+
+
+def _print_lost_success(report: Report, failure: EffectEvent) -> None:
+    if logged_effects.has_lost_success(report.store, failure.key):
+        print_text("The old logs show that it succeeded later, but a restore has lost that record.")
 
 
 def running_facts(report: Report, effect: RunningEffect, now: datetime) -> Facts:

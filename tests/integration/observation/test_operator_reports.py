@@ -47,10 +47,10 @@ def page(j: Journal, path: str = "", **query: str) -> str:
     return html.unescape(response.text)
 
 
-def metric(j: Journal, name: str) -> float | None:
+def metric(j: Journal, name: str, **labels: str) -> float | None:
     registry = CollectorRegistry()
     registry.register(JournalCollector(j))
-    return registry.get_sample_value(name, {"path": j.path})
+    return registry.get_sample_value(name, {"path": j.path, **labels})
 
 
 def charge(j: Journal, outcomes: list[str], *, is_handled: bool = False) -> None:
@@ -127,6 +127,17 @@ def test_failure_in_doubt_is_a_warning_until_its_printed_command_has_run(
     assert run(name, location, *arguments).exit_code == 0
     assert "may have happened" not in run("status", location).stdout.splitlines()[0]
     assert run_json("status", location)[0]["failed_in_doubt"] == []
+
+
+def test_failure_in_doubt_is_listed_once(j: Journal, location: Any) -> None:
+    decline_after_a_timeout(j, is_direct=False)
+
+    assert metric(j, "journal_consumer_permanent_failures", cursor="checkout") == 0
+    assert "No action required: 1 failed effect may have happened." in page(j)
+    assert "Permanent failures" not in page(j)
+    assert "failed-permanently-in-doubt" in page(j, "consumer", name="checkout")
+    j.close()
+    assert run("status", location).stdout.count("Effect:") == 1
 
 
 def test_certain_failure_is_not_in_doubt(j: Journal) -> None:
