@@ -28,7 +28,7 @@ def test_uncertain_charges_are_found_and_resent_in_bulk(invoices: Invoices, comm
     invoices.fail("in-1", "in-2")
     group = only_group(invoices)
     invoices.fail("in-3", failure=OSError)
-    assert '["charge","in-2"]' in command("status", 1).stdout
+    assert '["charge","in-2"]' in command("status").stdout
     assert 'op_id "in-1"' in command("show \"('charge', 'in-1')\"").stdout
     resend = f"resolve --all --group {group} --not-performed lost --resend --reason checked --json"
 
@@ -40,6 +40,18 @@ def test_uncertain_charges_are_found_and_resent_in_bulk(invoices: Invoices, comm
     invoices.recover()
     assert invoices.charges == ["in-1", "in-2"]
     assert "no uncertain effect matches" in command(resend, 1).stderr
+
+
+def test_prefix_records_unknown_outcomes_without_a_group(invoices: Invoices, command: Command) -> None:
+    invoices.fail("in-1")
+    invoices.fail("in-2", failure=OSError)
+    invoices.fail("other")
+    resolve = "resolve --all --reason old"
+
+    assert "--all needs --group" in command(f"{resolve} --uncertain", 2).stderr
+    assert "--all needs --group" in command(f"{resolve} --prefix charge --not-performed lost", 2).stderr
+    assert "resolved 1 effect" in command(f"""{resolve} --prefix '["charge","other"]' --uncertain""").stdout
+    assert "resolved 2 effects" in command(f"{resolve} --prefix charge --uncertain").stdout
 
 
 def test_plain_prefix_selects_tuple_keys_unless_a_string_key_has_it(invoices: Invoices, command: Command) -> None:

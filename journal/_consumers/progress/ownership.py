@@ -119,11 +119,12 @@ class OwnedCursor(CursorView):
         if not self.row.owner and not self._has_asked:
             return
         handle = self._ctx.store.owner
+        now = self._ctx.now()
 
         def decide(reader: _storage.Reader, _: object) -> _storage.Write:
             row = self.read(reader)
             if row is not None and row.owner == handle:
-                return self._write(replace(row, owner=0, crashes=0))
+                return self._write(replace(row, owner=0, crashes=0, active_at=max(row.active_at, now)))
             # Withdraw our request, or the owner would give the cursor to a handle that no longer runs the consumer.
             if row is not None and row.successor == handle:
                 return self._write(replace(row, successor=0))
@@ -192,7 +193,7 @@ class OwnedCursor(CursorView):
 
     def _read_whether_free(self, store: _storage.Store) -> tuple[CursorRow, bool]:
         row = self.check_usable(self.read(store))
-        if row.kind == RECOVER_KIND:  # Its `owner` only serves to count crashes.
+        if row.kind == RECOVER_KIND:  # Earlier releases gave it an `owner`, but only to count crashes.
             return row, True
         is_offered = row.is_resting and row.cursor != self._orphaned_at
         return row, row.owner == store.owner or is_offered or not is_running(store, row)

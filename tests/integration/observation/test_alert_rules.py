@@ -23,6 +23,8 @@ GUIDE = Path(__file__).parents[3] / "docs/operate/monitor.md"
 MINUTE = timedelta(minutes=1)
 PAGE = "JournalNeedsOperator"
 TICKET = "JournalHasUncertainEffects"
+CONSUMER = "orders"
+"""The consumer that the guide's rules expect."""
 
 
 class Prometheus:
@@ -90,41 +92,93 @@ def prometheus(j: Journal, clock: ManualClock, tmp_path: Path, monkeypatch: pyte
     return Prometheus(j, clock, tmp_path)
 
 
-def lose_mails(j: Journal, count: int) -> None:
+def send_mails(j: Journal, fates: list[str]) -> None:
     def mails(event: Committed) -> list[Intent]:
-        send = Stub(TimeoutError("no answer"))
+        if event.data is None:
+            return []
+        send = Stub(TimeoutError("no answer") if event.data == "lost" else None)
         return [Intent(event.effect_key("mail"), send, idempotent=False, on_uncertain="continue")]
 
-    for _ in range(count):
-        j.append(f"order-{j.head()}", "placed", op_id="place")
-    while j.recover("mails", intents=mails, start="beginning").stopped:
+    for fate in fates:
+        j.append(f"order-{j.head()}", fate, op_id="place")
+    while j.recover(CONSUMER, intents=mails, start="beginning").stopped:
         pass
 
 
-def test_mail_of_unknown_fate_opens_a_ticket(j: Journal, prometheus: Prometheus) -> None:
-    prometheus.pass_minutes(10)
+def run_worker(j: Journal) -> None:
+    """Start a worker, let it catch up, and stop it."""
+    with j.consumer(CONSUMER, intents=lambda _: [], start="beginning"):
+        j.wait_for_cursor(CONSUMER, j.head())
+
+
+def test_dead_worker_pages_but_a_restart_does_not(j: Journal, prometheus: Prometheus) -> None:
+    run_worker(j)
+    j.append("ann", "withdrawn", op_id="withdraw")
+    prometheus.pass_minutes(4)
+    prometheus.expect()
+    run_worker(j)
+    prometheus.pass_minutes(20)
     prometheus.expect()
 
-    lose_mails(j, 1)
-    prometheus.pass_minutes(20)
-    prometheus.expect(TICKET)
+    j.append("bob", "withdrawn", op_id="withdraw")
+    prometheus.pass_minutes(6)
+    prometheus.expect("JournalConsumerIsBehind")
+    prometheus.pass_minutes(4)
+    prometheus.expect("JournalConsumerIsBehind", PAGE)
 
-    (mail,) = j.admin.attention()
-    j.admin.resolve(mail.record.key, journal.Accepted(None), actor="ann", reason="it is in the mail server's log")
+    run_worker(j)
     prometheus.pass_minutes(1)
     prometheus.expect()
 
     prometheus.check()
 
 
-def test_ten_mails_of_unknown_fate_page(j: Journal, prometheus: Prometheus) -> None:
-    lose_mails(j, 9)
+def test_worker_that_has_never_started_pages(j: Journal, prometheus: Prometheus) -> None:
+    j.append("ann", "withdrawn", op_id="withdraw")
+    prometheus.pass_minutes(4)
+    prometheus.expect()
+    prometheus.pass_minutes(2)
+    prometheus.expect("JournalConsumerIsMissing")
+
+    run_worker(j)
+    prometheus.pass_minutes(1)
+    prometheus.expect()
+
+    prometheus.check()
+
+
+def test_scattered_mails_of_unknown_fate_only_open_a_ticket(j: Journal, prometheus: Prometheus) -> None:
+    send_mails(j, ["sent"])
+    prometheus.pass_minutes(10)
+    prometheus.expect()
+
+    for number in range(30):
+        send_mails(j, ["sent", "lost"])
+        j.append_all(f"views-{number}", [(str(view), None) for view in range(200)])
+        send_mails(j, [])
+        prometheus.pass_minutes(2)
+        prometheus.expect(*([TICKET] if number >= 7 else []))
+
+    positions = [mail.record.position for mail in j.admin.attention()]
+    assert j.admin.resolve_all(positions, journal.Uncertain(), actor="ann", reason="not worth checking").changed == 30
+    prometheus.pass_minutes(1)
+    prometheus.expect()
+
+    prometheus.check()
+
+
+def test_ten_mails_of_unknown_fate_in_a_row_page_until_one_is_sent(j: Journal, prometheus: Prometheus) -> None:
+    send_mails(j, ["lost"] * 9)
     prometheus.pass_minutes(20)
     prometheus.expect(TICKET)
 
-    lose_mails(j, 1)
+    send_mails(j, ["lost"])
     prometheus.pass_minutes(6)
     prometheus.expect(TICKET, PAGE)
+
+    send_mails(j, ["sent"])
+    prometheus.pass_minutes(1)
+    prometheus.expect(TICKET)
 
     prometheus.check()
 
@@ -150,7 +204,7 @@ def test_outage_in_which_every_order_expires_pages_until_a_charge_succeeds(j: Jo
         j.append(order, "booked", op_id="book")
         j.schedule(order, "expired", op_id="deadline", after=3 * MINUTE)
         for _ in range(4):
-            j.recover("payments", intents=payments, start="beginning")
+            j.recover(CONSUMER, intents=payments, start="beginning")
             prometheus.pass_minutes(1)
 
     for _ in range(11):
