@@ -37,7 +37,7 @@ class Airline:
         withdrawn_elsewhere: The passengers who have withdrawn without an event in their stream.
     """
 
-    def __init__(self, j: Journal, log: RecordingLogger) -> None:
+    def __init__(self, j: Journal, log: RecordingLogger, *, consumer: str = "trips") -> None:
         self.j = j
         self.troubles: dict[str, Callable[[], object]] = {}
         self.options: defaultdict[str, dict[str, Any]] = defaultdict(dict)
@@ -46,6 +46,7 @@ class Airline:
         self.positions: dict[str, int] = {}
         self.withdrawn_elsewhere: set[str] = set()
         self._log = log
+        self._consumer = consumer
         self._op_ids = map(str, itertools.count())
 
     def book(self, *passengers: str, steps: list[str]) -> None:
@@ -91,7 +92,7 @@ class Airline:
 
     def consumer(self, **options: Any) -> contextlib.AbstractContextManager[Any]:
         defaults: dict[str, Any] = {"concurrency": 2, "retry": Retry(initial=HOUR)}
-        return self.j.consumer("trips", intents=self.intents, start="beginning", **defaults | options)
+        return self.j.consumer(self._consumer, intents=self.intents, start="beginning", **defaults | options)
 
     def status(self) -> CursorStatus:
         (cursor,) = self.j.admin.consumers()
@@ -102,7 +103,7 @@ class Airline:
 
     def wait_for(self, *passengers: str) -> None:
         for passenger in passengers:
-            self.j.wait_for_cursor("trips", self.positions[passenger], only=True, timeout=TIMEOUT_SECONDS)
+            self.j.wait_for_cursor(self._consumer, self.positions[passenger], only=True, timeout=TIMEOUT_SECONDS)
 
     def wait_for_failure(self, passenger: str) -> None:
         wait_until(lambda: passenger in self.failed_streams())

@@ -12,10 +12,12 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal, NotPerformed
+from journal.admin import OpenCircuit
 from journal.contrib.prometheus import JournalCollector
 from journal.testing import ManualClock
+from tests.support.airline import BY, DOWN, Airline, passengers
 from tests.support.programs import promtool
-from tests.support.stubs import Stub
+from tests.support.stubs import RecordingLogger, Stub
 
 pytestmark = [pytest.mark.slow(nightly=True), pytest.mark.needs("promtool")]
 
@@ -219,5 +221,33 @@ def test_outage_in_which_every_order_expires_pages_until_a_charge_succeeds(j: Jo
 
     take_an_order()
     prometheus.expect()
+
+    prometheus.check()
+
+
+def test_outage_of_one_provider_pages_until_it_is_back(
+    new_journal_location: Any, clock: ManualClock, tmp_path: Path
+) -> None:
+    log = RecordingLogger()
+    with journal.open(new_journal_location(), clock=clock, logger=log) as j:
+        prometheus = Prometheus(j, clock, tmp_path)
+        airline = Airline(j, log, consumer=CONSUMER)
+        with airline.consumer():
+            airline.fail_without_a_streak(*passengers(4), step="payments", trouble=DOWN)
+            airline.book("ann", steps=["seats", "payments"])
+            airline.wait_for_circuit(OpenCircuit("payments", waiting_groups=1, is_at_limit=True))
+            prometheus.pass_minutes(4)
+            prometheus.expect()
+
+            airline.book("bob", steps=["seats"])
+            airline.wait_for("bob")
+            prometheus.pass_minutes(8)
+            prometheus.expect("JournalConsumerIsAtLimit", PAGE)  # The consumer isn't behind, because it keeps reading.
+
+            del airline.troubles["payments"]
+            j.admin.retry_consumer(CONSUMER, **BY)
+            airline.wait_for(*passengers(4), "ann")
+            prometheus.pass_minutes(1)
+            prometheus.expect()
 
     prometheus.check()
