@@ -22,6 +22,7 @@ PARTS = {
     "kill": "kill.suite",
     "latency.requests": "latency.requests.part",
     "latency.tenants": "latency.tenants",
+    "latency.outage": "latency.outage.part",
     "latency.tail": "latency.tail",
     "throughput.events": "throughput.events.part",
     "throughput.flush": "throughput.flush",

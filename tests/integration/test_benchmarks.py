@@ -99,6 +99,18 @@ def test_requests_part_compares_a_whole_request_with_both_peers() -> None:
     assert compared_rows(output, "A lone request", "At least 2: ") == {"PostgreSQL"}
 
 
+@pytest.mark.slow(nightly=True)
+@pytest.mark.usefixtures("postgres_server")
+def test_outage_part_compares_named_providers_with_unnamed_ones_and_with_dbos() -> None:
+    command = [sys.executable, "-m", "benchmarks", "latency.outage", "--quick", "--only", "503, second"]
+
+    output = subprocess.check_output(command, cwd=ROOT, text=True)
+
+    systems = re.findall(r"\| ([^|]+?) +\| \d of 5 ", output)
+    assert systems == ["journal", "journal, without `provider`", "dbos"]
+    assert "At most 8: met" in output
+
+
 @pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("cc"), reason="needs a C compiler")
 def test_slow_disk_delays_both_flushes_of_lmdb_and_the_one_of_sqlite(tmp_path: Path) -> None:
