@@ -49,6 +49,7 @@ def test_prefix_records_unknown_outcomes_without_a_group(invoices: Invoices, com
     resolve = "resolve --all --reason old"
 
     assert "--all needs --group" in command(f"{resolve} --uncertain", 2).stderr
+    assert "--all needs --group" in command(f"{resolve} --prefix '[]' --uncertain", 2).stderr
     assert "--all needs --group" in command(f"{resolve} --prefix charge --not-performed lost", 2).stderr
     assert "resolved 1 effect" in command(f"""{resolve} --prefix '["charge","other"]' --uncertain""").stdout
     assert "resolved 2 effects" in command(f"{resolve} --prefix charge --uncertain").stdout

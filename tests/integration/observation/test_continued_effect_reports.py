@@ -64,6 +64,16 @@ def test_thirty_timeouts_and_a_success_are_a_warning_that_the_printed_command_en
     assert run("status", location).stdout.startswith("No action required.\n")
 
 
+def test_command_for_harmless_mails_leaves_a_blocking_one_with_the_same_error(location: Any) -> None:
+    with journal.open(location) as j:
+        send_mails(j, ["lost"])
+        send_mails(j, ["lost"], on_uncertain="stop")
+
+    paste(run("status", location).stdout, location, "not worth checking")
+
+    assert run("status", location).stdout.startswith("Action required: 1 uncertain effect")
+
+
 def test_losing_all_of_a_rare_kind_needs_an_operator(location: Any) -> None:
     alarm = "Action required: 'mail' failed ten times in a row."
     with journal.open(location) as j:
