@@ -215,7 +215,7 @@ class _Recovery(EffectRounds):
         """Raise `CursorChangedError` if an action was stored since `_load` read them.
 
         Another call may have finished this retry between our reads of the actions and of the cursor. The row would look
-        current, and we would name this handle as the owner of a retry that is no longer queued.
+        current, and we would name this handle in it for a retry that is no longer queued.
         """
         (action,) = reader.get([self.actions.fence])
         if action is not None:

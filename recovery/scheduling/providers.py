@@ -223,7 +223,9 @@ class Providers:
 
     def note_failure(self, turn: Turn[Any], provider: str, now: float, retry_after: float) -> None:
         """Count a turn that has failed at a provider. `retry_after` is the delay that it has asked for, or 0."""
-        if turn.kind == "retry":  # One dead tenant's retries say nothing about the provider's other tenants.
+        previous = self._retries.get(turn.position)
+        has_failed_here_before = previous is not None and previous.provider == provider
+        if has_failed_here_before:  # One dead tenant's retries say nothing about the provider's other tenants.
             if circuit := self.circuits.get(provider):
                 circuit.is_throttled = retry_after > 0
             return

@@ -249,6 +249,22 @@ def test_waiting_event_does_not_start_at_the_limit_of_the_whole_consumer() -> No
     assert consumer.start() == []
 
 
+def test_retries_that_get_as_far_as_another_provider_open_its_circuit() -> None:
+    consumer = Consumer(8)
+    consumer.add("mail", "bank", count=2)
+    consumer.fail(*consumer.start())
+    consumer.now += HOUR
+    retries = consumer.start()
+    consumer.succeed(*retries)
+    consumer.fail(*retries)
+
+    consumer.add("bank")
+
+    turn = consumer.scheduler.take(consumer.now)
+    assert turn is not None
+    assert turn.open_circuits == {"bank"}
+
+
 def test_throttled_retry_ends_the_attempts_that_other_traffic_allows() -> None:
     consumer = after_an_outage(2, waiting=5)
     consumer.scheduler.set_backoff(1, Backoff(consumer.now, 1, provider="bank"))
