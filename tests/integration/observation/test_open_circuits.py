@@ -45,10 +45,14 @@ def airline(location: Any, clock: ManualClock, monkeypatch: pytest.MonkeyPatch) 
 @contextlib.contextmanager
 def at_the_limit(airline: Airline) -> Iterator[None]:
     with airline.consumer():
-        airline.fail_without_a_streak(*passengers(4), step="payments", trouble=DOWN)
-        airline.book("ann", "bob", "cyd", steps=["payments"])
-        airline.wait_for_circuit(OpenCircuit("payments", waiting_groups=3, is_at_limit=True))
+        reach_the_limit(airline)
         yield
+
+
+def reach_the_limit(airline: Airline) -> None:
+    airline.fail_without_a_streak(*passengers(4), step="payments", trouble=DOWN)
+    airline.book("ann", "bob", "cyd", steps=["payments"])
+    airline.wait_for_circuit(OpenCircuit("payments", waiting_groups=3, is_at_limit=True))
 
 
 def open_the_circuit(airline: Airline, trouble: Any) -> None:
@@ -72,13 +76,12 @@ def leave_only_ann_waiting(airline: Airline) -> None:
 
 def test_status_names_the_provider_and_does_not_claim_that_every_stream_waits(airline: Airline, location: Any) -> None:
     with at_the_limit(airline):
-        pass
+        assert "the other providers carry on" in str(airline.status().advice)
     airline.j.close()  # This process can have a journal open only once.
 
     output = " ".join(run("status", location).stdout.split())
 
     assert "Provider: 'payments' is at its in-doubt limit, and is holding back 3 streams" in output
-    assert "the other providers carry on" in output
     assert "even for healthy streams" not in output
     (cursor,) = json.loads(run("status", location, "--json").stdout)["cursors"]
     assert cursor["open_circuits"] == [{"provider": "payments", "waiting_groups": 3, "is_at_limit": True}]
@@ -139,7 +142,23 @@ def test_quota_does_not_page(airline: Airline, clock: ManualClock) -> None:
         assert not airline.j.admin.status().needs_operator
 
 
-def test_brief_outage_beside_an_old_dead_tenant_does_not_page(airline: Airline, clock: ManualClock) -> None:
+def test_dead_worker_needs_an_operator_if_events_wait_behind_long_backoffs(
+    airline: Airline, clock: ManualClock
+) -> None:
+    with airline.consumer():
+        open_the_circuit(airline, REFUSING)
+
+    clock.advance(4 * MINUTE)
+    assert not airline.status().is_stuck
+    clock.advance(2 * MINUTE)
+    assert (airline.status().reason, airline.status().is_stuck) == ("unattended", True)
+    assert "carry on" not in str(airline.status().advice)
+
+
+@pytest.mark.parametrize("reaches_limit", [False, True], ids=["open circuit", "at the limit"])
+def test_brief_outage_beside_an_old_dead_tenant_does_not_page(
+    airline: Airline, clock: ManualClock, reaches_limit: bool
+) -> None:
     airline.troubles["gone"] = raising(NotPerformed("no such host"))
     with airline.consumer():
         airline.book("gone", steps=["webhooks"])
@@ -148,6 +167,9 @@ def test_brief_outage_beside_an_old_dead_tenant_does_not_page(airline: Airline, 
         airline.wait_for("regular")
         clock.advance(30 * MINUTE)
 
-        open_the_circuit(airline, REFUSING)
+        if reaches_limit:
+            reach_the_limit(airline)
+        else:
+            open_the_circuit(airline, REFUSING)
 
         assert not airline.j.admin.status().needs_operator
