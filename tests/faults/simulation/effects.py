@@ -46,7 +46,10 @@ class EffectSimulation(Simulation):
 
     def providers_of(self, operation: Any) -> list[Provider]:
         """Return the providers of an operation's effects, in order."""
-        return [one for key, one in self.providers.items() if key[:2] == (operation.stream, operation.op_id)]
+        providers: list[Provider] = []
+        while provider := self.providers.get((operation.stream, operation.op_id, len(providers))):
+            providers.append(provider)
+        return providers
 
     def start_random_call(self) -> None:
         self.random.choices((self._append_some, self._effect, self._recover, self._step), (1, 3, 2, 1))[0]()
