@@ -4,6 +4,6 @@ A seed decides the order of threads and every fault: kills, lost and late reques
 jumps. Running a seed again repeats its failure exactly.
 
 The checks don't use the library's decision tables. `audit.py` checks each effect's records and requests, `waiting.py`
-checks cursors and the in-doubt limit, and `shop/` checks timers, compensations, giving up, repeats and commands. The
+checks cursors and the in-doubt limits, and `shop/` checks timers, compensations, giving up, repeats and commands. The
 planted bugs in `bugs.py` and `shop/bugs.py` show that these checks can fail.
 """

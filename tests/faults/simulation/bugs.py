@@ -26,7 +26,9 @@ from journal._log import restores
 from journal._storage import STREAMS, Write
 from recovery import Verdict
 from recovery.halts import Halts
+from recovery.scheduling.providers import Providers
 from recovery.scheduling.scheduler import Scheduler
+from recovery.scheduling.turns import Turn
 
 
 class Bug(NamedTuple):
@@ -136,9 +138,14 @@ def _raise_the_limit(real: Any, scheduler: Scheduler[Any], *arguments: Any) -> N
     scheduler._doubts_max += 1
 
 
+def _exempt_every_retry(real: Any, providers: Providers, turn: Turn[Any]) -> Any:
+    return frozenset() if turn.kind == "retry" else real(providers, turn)
+
+
 _MIXED: Final[dict[str, Any]] = {"scenario": "mixed"}
 _BLOCKED: Final[dict[str, Any]] = {"scenario": "blocked"}
-_OUTAGE: Final = _BLOCKED | {"outages": 20, "backlog": 20, "repair": 0}
+_OUTAGE: Final = _BLOCKED | {"outages": 20, "backlog": 20, "repair": 0, "names": 0}
+_NAMED_OUTAGE: Final = _BLOCKED | {"names": 3, "repair": 0, "operate": 0, "restore": 0}
 
 CONSUMER_BUGS: Final = {
     "cursor passes a deferred event": Bug(
@@ -154,6 +161,12 @@ CONSUMER_BUGS: Final = {
     "retry stays out of its group": Bug(Feed, "add_retries", _do_nothing, "ahead of a retry|never ran", _BLOCKED),
     "in-doubt limit is too high": Bug(Scheduler, "__init__", _raise_the_limit, "beyond the limit", _OUTAGE),
     "start forgets the doubts": Bug(Attempts, "wake_all", _do_nothing, "beyond the limit|does not count", _OUTAGE),
+    "waiting events ignore their provider's limit": Bug(
+        Providers, "_may_add_doubt", lambda *_: True, "beyond its provider's limit", _NAMED_OUTAGE
+    ),
+    "retry is exempt at every provider": Bug(
+        Providers, "open_circuits", _exempt_every_retry, "beyond its provider's limit", _NAMED_OUTAGE
+    ),
     "timeout is no doubt": Bug(attempts, "_is_in_doubt", lambda *_: False, "does not count", _OUTAGE),
     "throttle counts for the limit": Bug(attempts, "_is_in_doubt", lambda *_: True, "throttle counts", _OUTAGE),
     "throttle hides a timeout": Bug(outcomes, "_reason_for_doubt", lambda *_: ledger.THROTTLED, "hides", _OUTAGE),

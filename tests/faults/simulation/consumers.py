@@ -19,7 +19,7 @@ from tests.faults.simulation.providers import THROTTLE_COUNTS, Provider
 from tests.faults.simulation.scheduler import pause
 from tests.faults.simulation.simulation import Events, consumer_call
 from tests.faults.simulation.tenants import ACTIONS, Tenants
-from tests.faults.simulation.waiting import CURSOR, Waiting
+from tests.faults.simulation.waiting import CURSOR, RunningEffect, Start, Waiting
 from tests.support.attempts import current_entry
 from tests.support.stubs import Boom
 
@@ -43,6 +43,7 @@ RESUMED: Final = "blocked events resumed by {}"
 RESUMERS: Final = ("another consumer", "another concurrency", "a single worker", "recover")
 KILLS: Final = "kills of a consumer with blocked groups"
 RESTORES: Final = "restores with blocked groups"
+NAMED: Final = "histories that named providers"
 
 
 class ConsumerSimulation(EffectSimulation):
@@ -50,6 +51,7 @@ class ConsumerSimulation(EffectSimulation):
 
     There are three scenarios. In "mixed", direct calls and frequent faults disturb the consumers. In "live", effects
     are slow and faults are rare, so that a consumer reads on. In "blocked", some `Tenants` fail for a long time.
+    In some of those histories, intents name their providers, which have long outages too.
     """
 
     name = "consumers"
@@ -66,10 +68,12 @@ class ConsumerSimulation(EffectSimulation):
         self._late_events = 0
         self._last_readers: dict[int, Reader] = {}  # by the position of an event
         self.waiting = Waiting(self)
-        self.tenants = Tenants(self)
+        self._scenario = self.setting("scenario", "mixed", "live", "blocked", "blocked")
+        name_count = self.setting("names", 0, 0, 0, 2, 3, 6) if self._scenario == "blocked" else 0
+        self.tenants = Tenants(self, name_count)
         self.coverage.update(dict.fromkeys([READ_ON, *map(RESUMED.format, RESUMERS), ACTIONS, KILLS, RESTORES], 0))
         self.coverage.update(dict.fromkeys(THROTTLE_COUNTS, 0))
-        self._scenario = self.setting("scenario", "mixed", "live", "blocked", "blocked")
+        self.coverage[NAMED] = int(name_count > 0)
         self._calls_max += 2 * self._processes_max
         if self._scenario == "blocked":
             return self._set_up_tenants()
@@ -93,7 +97,8 @@ class ConsumerSimulation(EffectSimulation):
         self.stall_probability = min(self.stall_probability, 0.02)
         self.event_probabilities = (0.02, 0.04)
         self._consume()
-        while len(self.providers) < self.setting("backlog", 1, 8, 20):
+        backlogs = (8 * len(self.tenants.names),) if self.tenants.names else (1, 8, 20)
+        while len(self.providers) < self.setting("backlog", *backlogs) and self.tenants.has_more():
             self.tenants.append()
         faults: Events = {self._kill: (0, 1, 3), self._shut_down: (0, 1, 3), self._silence: (0, 0, 1)}
         faults |= {self.interrupt: (0, 0, 1), self.restore: (0, 0, 1), self.confirm: (4,), self._resolve: (0, 1)}
@@ -170,6 +175,8 @@ class ConsumerSimulation(EffectSimulation):
 
     def _consume(self) -> None:
         choices = {"mixed": (1, 1, 4), "live": (2, 4), "blocked": (1, 2, 2, 2, 3, 4)}[self._scenario]
+        if self.tenants.names:
+            choices = (1, 2, 2, 2, 2, 2, 3)  # The limits of more workers would be out of reach.
         reader = Reader(self, "consume", self.random.choice(choices))
         self._serve("consume", retry=self.random.choice(RETRIES), **reader.options)
 
@@ -296,7 +303,7 @@ class Reader:
         self.concurrency = concurrency
         self.isolates = method == "consume" and concurrency > 1
         self._sim = sim
-        self._running: list[tuple[int, int]] = []  # Each effect has its event's position, and the head at its start.
+        self._running: list[RunningEffect] = []
         self._unordered: set[int] = set()
         self._groups = sim.random.choice((None, None, None, 3, 100))  # Without a number, each stream is one.
         self.options = {
@@ -317,20 +324,25 @@ class Reader:
 
     def _intents(self, event: Committed) -> list[Intent]:
         sim, process = self._sim, current_call.get().process
+        full_providers: set[str] = set()
         # An event without a group is asked whether it has any work, and starts none.
         if not process.is_killed and event.position not in self._unordered:
             sim.waiting.check_order(event.position)
             sim.note_turn(self, event.position)
-            sim.coverage[READ_ON] += any(head < event.position for _, head in self._running)
+            sim.coverage[READ_ON] += any(effect.head < event.position for effect in self._running)
             if self.isolates:
-                running = [position for position, _ in self._running]
-                sim.waiting.check_in_doubt_limit(event.position, process, self.concurrency, running, self._group_of)
+                start = Start(event.position, process, self.concurrency, self._running, self._group_of)
+                sim.waiting.check_in_doubt_limits(start)
+                full_providers = sim.waiting.find_full_providers(start)
         sim.may_raise()
         sim.tenants.may_raise("intents-raises", event)
-        return [each.intent_with(partial(self._run, each, event.position)) for each in sim.providers_of(event)]
+        run = partial(self._run, position=event.position, full_providers=full_providers)
+        return [each.intent_with(partial(run, each)) for each in sim.providers_of(event)]
 
-    def _run(self, provider: Provider, position: int) -> Any:
-        effect = (position, self._sim.audit.head)
+    def _run(self, provider: Provider, *, position: int, full_providers: set[str]) -> Any:
+        begins_at = None if current_entry().may_have_happened else provider.name
+        self._sim.check(begins_at not in full_providers, "effect began beyond its provider's limit", provider.key)
+        effect = RunningEffect(position, self._sim.audit.head, begins_at)
         is_awaited = provider.run_timeout is None  # After its `run_timeout`, an effect can outlast its turn.
         if is_awaited:
             self._running.append(effect)

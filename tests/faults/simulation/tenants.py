@@ -18,17 +18,21 @@ from tests.support.stubs import Boom
 if TYPE_CHECKING:
     from tests.faults.simulation.consumers import ConsumerSimulation
 
-TENANTS: Final = tuple(f"tenant-{number}" for number in range(12))
+TENANTS_MIN: Final = 12
+TENANTS_PER_NAME: Final = 10
+"""A stream has one failed event at a time, so it takes many streams to reach the limits of several providers."""
 EVENTS_MAX: Final = 40
+TIMEOUTS: Final = (("reply-lost", "lookup-fails"), ("request-lost", "lookup-fails"))
+"""The outages that leave an event in doubt."""
 OUTAGES: Final = (
-    *2 * [("reply-lost", "lookup-fails"), ("request-lost", "lookup-fails")],
+    *2 * TIMEOUTS,
     ("request-rejected",),
     ("throttled",),
     ("reply-lost", "retry-throttled"),
     ("intents-raises",),
     ("order-raises",),
 )
-"""The faults that an outage causes for every event of one stream. The first kinds leave an event in doubt."""
+"""The faults that an outage causes for every event of one stream, or for the effects of one named provider."""
 SIGNED: Final[dict[str, Any]] = {"actor": "ada", "reason": "checked"}
 ACTIONS: Final = "actions of an operator"
 
@@ -44,16 +48,34 @@ class SdkProvider(Provider):
         self.on_uncertain = None
 
 
-class Tenants:
-    """Adds its events to a simulation."""
+class KeylessProvider(Provider):
+    """Has no idempotency keys, so each of its timeouts counts for the in-doubt limits."""
 
-    def __init__(self, sim: ConsumerSimulation) -> None:
+    def __init__(self, sim: ConsumerSimulation, key: Any) -> None:
+        super().__init__(sim, key)
+        self.deduplicates = False
+        self.window = None
+        self.lookup = self.lookup or "authoritative"
+
+
+class Tenants:
+    """Adds its events to a simulation.
+
+    Attributes:
+        names: The providers that intents may name. All tenants share them, and each can have an outage of its own.
+    """
+
+    def __init__(self, sim: ConsumerSimulation, name_count: int) -> None:
+        self.names = [f"provider-{number}" for number in range(name_count)]
         self._sim = sim
-        self._outages: dict[str, list[str]] = {tenant: [] for tenant in TENANTS}
+        self._tenants = [f"tenant-{number}" for number in range(max(TENANTS_MIN, TENANTS_PER_NAME * name_count))]
+        self._outages: dict[str, list[str]] = {each: [] for each in self._tenants + self.names}
         self._appended = 0
         self._sdk_share = sim.setting("sdks", 0, 0.3, 0.8)
         for _ in range(sim.setting("outages", 1, 4, 8)):
             self._break()
+        for name in self.names[1:]:  # The first one starts out healthy.
+            self._start_outage(name, sim.random.choice(TIMEOUTS if sim.chance(0.8) else OUTAGES))
 
     def events(self) -> Events:
         """Return the things that can happen, with their weights."""
@@ -64,24 +86,35 @@ class Tenants:
         if fault in self._outages.get(event.stream, ()):
             raise Boom(fault)
 
+    def has_more(self) -> bool:
+        """Return whether `append` would add another event."""
+        return self._appended < EVENTS_MAX
+
     def append(self) -> None:
         """Append one or a few events to a stream. Some have no effect."""
         sim = self._sim
-        tenant = sim.random.choice(TENANTS)
+        tenant = sim.random.choice(self._tenants)
         op_ids = []
         for _ in range(min(sim.random.choice((1, 1, 2)), EVENTS_MAX - self._appended)):
             self._appended += 1
             op_ids.append(f"event-{self._appended}")
-            for index in range(sim.random.choice((0, 1, 1, 1, 1, 2))):
+            effect_counts = (1, 1, 2) if self.names else (0, 1, 1, 1, 1, 2)
+            for index in range(sim.random.choice(effect_counts)):
                 self._add_provider(tenant, op_ids[-1], index)
         if op_ids:
             sim.append(tenant, op_ids)
 
     def _add_provider(self, tenant: str, op_id: str, index: int) -> None:
         sim, key = self._sim, (tenant, op_id, index)
-        provider_type = SdkProvider if sim.chance(self._sdk_share) else Provider
-        sim.providers[key] = provider_type(sim, key)
-        sim.providers[key].outage = self._outages[tenant]
+        provider_type: type[Provider] = SdkProvider if sim.chance(self._sdk_share) else Provider
+        if self.names and sim.chance(0.8):
+            provider_type = KeylessProvider
+        provider = sim.providers[key] = provider_type(sim, key)
+        provider.outage = self._outages[tenant]
+        if self.names and sim.chance(0.9):
+            provider.name = sim.random.choice(self.names)
+            if sim.chance(0.9):  # The others depend on their tenant, so a failing provider sometimes answers.
+                provider.outage = self._outages[provider.name]
 
     def repair_all(self) -> None:
         """End every outage."""
@@ -95,14 +128,17 @@ class Tenants:
                 self._act(f"retry {position}", partial(Admin.retry_consumer, name=CURSOR, position=position))
 
     def _break(self) -> None:
-        tenant = self._sim.random.choice(TENANTS)
-        self._outages[tenant][:] = self._sim.random.choice(OUTAGES)
-        self._sim.log(f"{tenant} has the outage {self._outages[tenant]}")
+        choose = self._sim.random.choice
+        self._start_outage(choose(list(self._outages)), choose(OUTAGES))
+
+    def _start_outage(self, party: str, faults: tuple[str, ...]) -> None:
+        self._outages[party][:] = faults
+        self._sim.log(f"{party} has the outage {self._outages[party]}")
 
     def _repair(self) -> None:
-        tenant = self._sim.random.choice([each for each in TENANTS if self._outages[each]] or TENANTS)
-        self._outages[tenant].clear()
-        self._sim.log(f"{tenant} works")
+        party = self._sim.random.choice([each for each, faults in self._outages.items() if faults] or self._tenants)
+        self._outages[party].clear()
+        self._sim.log(f"{party} works")
 
     def _operate(self) -> None:
         """Act on an event that has failed or was parked, or sometimes on any."""
