@@ -40,6 +40,7 @@ class Request(msgspec.Struct, frozen=True):
         started_at: The recorded time of the attempt's intent.
         expires_at: After this time the request is rejected, which is the promise behind `run_timeout` and `grace`.
         number: That of the attempt, from 1.
+        provider: Its name, if the server stands in for several providers.
     """
 
     action: str
@@ -51,6 +52,7 @@ class Request(msgspec.Struct, frozen=True):
     expires_at: float = float(2**40)
     is_idempotent: bool = False
     number: int = 1
+    provider: str | None = None
 
 
 class Reply(msgspec.Struct, frozen=True):
@@ -121,6 +123,7 @@ class Provider:
         self.entries: list[Entry] = []
         self.blocked: set[str] = set()  # the keys to decline
         self.outages: dict[str, Outcome] = {}  # the outcome of each request and lookup, by the first part of its key
+        self.down: dict[str | None, Outcome] = {}  # the same, by the name of its provider
         self.answered_lookups: dict[str, list[float]] = defaultdict(list)  # their times, by key
         self._keys: dict[str, str] = {}  # by reference
         self._receipts: dict[str, str] = {}
@@ -190,6 +193,8 @@ class Provider:
         if time.time() >= request.expires_at:
             return "too late"
         if outage := self.outages.get(key.partition("/")[0]):
+            return outage
+        if outage := self.down.get(request.provider):
             return outage
         if request.key in self.blocked:
             return "declined"

@@ -50,7 +50,7 @@ CURSORS: Final = {ledger.CURSOR: None, shop.CURSOR: None, **read_models.STREAMS}
 
 
 def run(supervisor: Supervisor, *, seconds: float, load: float = LOAD) -> Summary:
-    """Run a shop in three workers while they, the network and the database fail."""
+    """Run a shop in three workers while they, the network, the database and the payments provider fail."""
     # If failovers lose commits, the client can't tell a lost notice from a forgotten one.
     with Campaign(supervisor, is_long=supervisor.is_lossless, load=load) as campaign:
         campaign.inject_faults(seconds)
@@ -137,10 +137,11 @@ class Campaign:
     # Faults
 
     def inject_faults(self, seconds: float) -> None:
-        """Inject all faults of each worker, and at the same time those of the server or of a journal with a mirror."""
+        """Inject the faults of each worker, of the payments provider, and of the server or a journal with a mirror."""
         worker_pause = min(WORKER_PAUSE_SECONDS_MAX, seconds / 5)
         store_pause = min(SERVER_PAUSE_SECONDS_MAX, seconds / 3)
         decks = [Deck(worker.faults(), worker_pause) for worker in self.workers]
+        decks.append(self.client.payment_outages.deck(seconds))
         if store_faults := self._store_faults():
             decks.append(Deck(store_faults, store_pause))
         self.play(decks, seconds)
@@ -273,6 +274,7 @@ class Campaign:
             "rentals": checks.rental_counts() | {"refusals without a handler": refusals},
             "expenses": {"approved": texts["approved"], "expired": texts["expired"]},
             "shared keys": checks.payout_counts(),
+            "while payments were down": self.client.payment_outages.counts(),
         }
         if self._site.is_long:
             coverage["notices"] = self.client.notices.counts(self.client.journal)
@@ -315,6 +317,7 @@ class Campaign:
         return {
             "requests": f"{len(expected)}: {dict(Counter(each.kind for each in expected))}",
             "faults": f"{len(self._faults)}: {dict(self._faults.kinds())}",
+            "payments down": self.client.payment_outages.describe(),
             "releases": current_release(self._faults) + 1,
             "pauses": len(self.client.operator.pauses),
             "events": len(self.client.events()),

@@ -26,6 +26,7 @@ from tests.faults.chaos.shop.conditions import DEBIT, FIRST_DEBITS, HOLD
 from tests.faults.chaos.shop.hosts import current_release
 from tests.faults.chaos.shop.operators import Operator
 from tests.faults.chaos.shop.outages import Outages
+from tests.faults.chaos.shop.payments import PaymentOutages
 from tests.faults.chaos.shop.site import FileLogger, ShopSite, patiently
 from tests.support.processes import Processes
 
@@ -108,6 +109,7 @@ class Client:
         self.operator = Operator(site, provider)
         self.notices = notices.Notices(provider, faults.between)
         self.outages = Outages(provider, self.notices, faults)
+        self.payment_outages = PaymentOutages(provider, faults)
         self._numbers = itertools.count()
         self._load = load
         self._deck: list[Callable[[], None]] = []
@@ -121,6 +123,8 @@ class Client:
 
         self._agenda = sched.scheduler()
         self._agenda.enter(0, 0, self._poll)
+        self._agenda.enter(0, 0, self._order_during_outage)
+        self._agenda.enter(0, 0, self._sample_circuit)
         self._tick()
         if load:
             # The server's faults can block the client for most of a short run. Send
@@ -341,6 +345,18 @@ class Client:
     def _sample_cursor(self) -> None:
         patiently(lambda: self.outages.sample(self.journal, list(self.journal.read(ledger.ORDERS))))
         self._agenda.enter(POLL_SECONDS / 2, 0, self._sample_cursor)
+
+    def _order_during_outage(self) -> None:
+        """Place orders while payments are down. The usual load has too few new streams to reach the in-doubt limit."""
+        if self._provider.down:
+            self._order()
+            self._order()
+        self._agenda.enter(POLL_SECONDS, 0, self._order_during_outage)
+
+    def _sample_circuit(self) -> None:
+        if self._provider.down:
+            patiently(partial(self.payment_outages.sample, self.journal))
+        self._agenda.enter(POLL_SECONDS / 5, 0, self._sample_circuit)
 
     # The outcome
 

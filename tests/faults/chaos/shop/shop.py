@@ -22,6 +22,14 @@ CONCURRENCY: Final = 8
 MAIL: Final = "mail"
 """The action that has neither a lookup nor deduplication. An operator has to resolve an interrupted attempt."""
 APPROVAL_SECONDS: Final = 1
+PAYMENTS: Final = "payments"
+PROVIDERS: Final = {
+    **dict.fromkeys(["charge", DEBIT, HOLD, "repay"], PAYMENTS),
+    **dict.fromkeys(["reserve", "ship"], "warehouse"),
+    **dict.fromkeys(["book", "tickets", "undo"], "airline"),
+    **dict.fromkeys([MAIL, "announce", "apologize", "regret", "thank"], "mail"),
+}
+"""The provider of each action. The payout has none, so that the consumer also runs intents without a name."""
 
 
 @dataclass
@@ -142,9 +150,11 @@ class Shop:
 
     def _intent(self, name: str, action: str, text: str = "", **options: Any) -> Intent:
         key = f"{name}/{action}"
-        send = partial(self._site.send, action, key, text, is_idempotent=bool(options.get("idempotent")))
-        options.setdefault("reconcile", self._site.look_up)
-        return Intent(key, send, **options)
+        provider = PROVIDERS[action]
+        is_idempotent = bool(options.get("idempotent"))
+        send = partial(self._site.send, action, key, text, is_idempotent=is_idempotent, provider=provider)
+        options.setdefault("reconcile", partial(self._site.look_up, provider))
+        return Intent(key, send, provider=provider, **options)
 
 
 def _draw_token() -> str:

@@ -43,7 +43,9 @@ class ShopSite(Site):
     def mirror(self) -> Path | None:
         return self.directory / "mirror" if self.is_long and not self.is_remote else None
 
-    def send(self, action: str, key: str, text: str = "", *, is_idempotent: bool = False) -> str:
+    def send(
+        self, action: str, key: str, text: str = "", *, is_idempotent: bool = False, provider: str | None = None
+    ) -> str:
         """Send the request of the running effect, and return the provider's receipt."""
         attempt = current_attempt()
         not_after = current_entry().not_after / 1e9
@@ -57,6 +59,7 @@ class ShopSite(Site):
             expires_at=min(time.time(), not_after) + 0.9 * GRACE,
             is_idempotent=is_idempotent,
             number=attempt.attempt,
+            provider=provider,
         )
         reply = self.provider.ask(request)
         if reply.outcome == "throttled":
@@ -70,8 +73,8 @@ class ShopSite(Site):
         assert reply.receipt is not None
         return reply.receipt
 
-    def look_up(self) -> str:
-        reply = self.provider.ask(Request("lookup", current_attempt().idempotency_key, os.getpid()))
+    def look_up(self, provider: str | None = None) -> str:
+        reply = self.provider.ask(Request("lookup", current_attempt().idempotency_key, os.getpid(), provider=provider))
         if reply.outcome != "answered":
             raise TimeoutError("no response")
         if reply.receipt is None:
