@@ -131,6 +131,12 @@ def test_latency_in_the_shorter_run_with_failing_tenants_matches() -> None:
     assert quotes(PAGE, median, p99)
 
 
+def test_latency_during_an_outage_matches() -> None:
+    rows = [row for row in saved("latency/outage", "One provider's outage") if row[0].endswith(", second step")]
+
+    assert [[case.partition(",")[0], *rest] for case, *rest in select(rows, 0, 1, 2, 3, 5)] in quoted_tables()
+
+
 def test_latency_beside_slow_effects_matches() -> None:
     rows = [row for row in saved("latency/tail", "A few slow effects") if row[1] == "0.2%"]
 
