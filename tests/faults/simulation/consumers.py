@@ -13,6 +13,7 @@ from journal._consumers.progress.failures import FatalError
 from journal._format.records import INTENT, VIA_RECONCILE, OperationRecord, StoredEffectEvent
 from journal._log.cursors import read_cursor
 from journal._storage import Row
+from tests.faults.simulation.audit import is_open
 from tests.faults.simulation.effects import STREAMS, EffectSimulation
 from tests.faults.simulation.processes import Call, Process, current_call
 from tests.faults.simulation.providers import THROTTLE_COUNTS, Provider
@@ -336,11 +337,16 @@ class Reader:
                 full_providers = sim.waiting.find_full_providers(start)
         sim.may_raise()
         sim.tenants.may_raise("intents-raises", event)
-        run = partial(self._run, position=event.position, full_providers=full_providers)
-        return [each.intent_with(partial(run, each)) for each in sim.providers_of(event)]
+        intents = []
+        for provider in sim.providers_of(event):
+            # The resend of a parked event may find its effect in doubt, which it may settle at any provider.
+            was_in_doubt = is_open(sim.audit.history(provider.key))
+            run = partial(self._run, provider, event.position, full_providers, was_in_doubt=was_in_doubt)
+            intents.append(provider.intent_with(run))
+        return intents
 
-    def _run(self, provider: Provider, *, position: int, full_providers: set[str]) -> Any:
-        begins_at = None if current_entry().may_have_happened else provider.name
+    def _run(self, provider: Provider, position: int, full_providers: set[str], *, was_in_doubt: bool) -> Any:
+        begins_at = None if was_in_doubt or current_entry().may_have_happened else provider.name
         self._sim.check(begins_at not in full_providers, "effect began beyond its provider's limit", provider.key)
         effect = RunningEffect(position, self._sim.audit.head, begins_at)
         is_awaited = provider.run_timeout is None  # After its `run_timeout`, an effect can outlast its turn.
