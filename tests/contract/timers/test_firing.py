@@ -164,6 +164,14 @@ def test_timer_does_not_fire_if_the_clock_is_corrected_just_before(
     assert j.admin.fire_timers() == 0
 
 
+def test_timer_is_held_if_the_clock_jumps_far_ahead_just_before(j: Journal, clock: ManualClock, races: Races) -> None:
+    j.schedule("ann", "remind", op_id="1", after=HOUR)
+    clock.advance(DAY)
+    races.before(Firing, "append", lambda: clock.advance(30 * DAY))
+    assert j.admin.fire_timers() == 0
+    assert j.admin.release_timers(actor="ann", reason="the clock is right") == 1
+
+
 def test_cron_does_not_fire_a_future_tick_if_the_clock_is_corrected_just_before(
     j: Journal, clock: ManualClock, races: Races
 ) -> None:
