@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from journal import _storage
-from journal._core import holds
-from journal._core.requests import Context
 from journal._effects.after_restore import changes
 from journal._effects.steps import command_event_id
 from journal._format.records import OperationRecord, StepRecord
 from journal._log.new_operation import NewOperation
 from journal._log.streams import read_epochs
+from journal._primitives import holds
+from journal._primitives.requests import Context
 from journal._support.marks import HELD_BY_RESTORE, add_mark
 from journal.errors import JournalBusyError
 

@@ -13,10 +13,10 @@ from uuid import UUID
 
 from journal._codec.keys import check_name
 from journal._commands.execution import Transaction, new_call
-from journal._core.requests import Context, Read, Steps
-from journal._core.validation import check_stream
 from journal._log.hooks import Hooks
 from journal._log.streams import read_epoch
+from journal._primitives.requests import Context, Read, Steps
+from journal._primitives.validation import check_stream
 from journal._timers import setting
 from journal.errors import IdentityConflictError
 

@@ -11,9 +11,9 @@ from journal._consumers.loop import Consumer, Restart
 from journal._consumers.progress.delays import RememberedStop
 from journal._consumers.recover import prepare_options
 from journal._consumers.rounds import EffectRounds, Start
-from journal._core.requests import IDLE_POLL_SECONDS, Context, PollDelay, Read, Steps
 from journal._log import outbox
 from journal._log.hooks import Hooks
+from journal._primitives.requests import IDLE_POLL_SECONDS, Context, PollDelay, Read, Steps
 from journal.values import Committed
 from recovery import Stop
 from recovery.retry import Retry

@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable
 from typing import Final
 
-from journal._core.requests import Watch
+from journal._primitives.requests import Watch
 
 _STOP_SECONDS: Final = 5.0
 """How long the running events of a consumer get to finish. Docker kills a process after ten seconds."""

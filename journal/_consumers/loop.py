@@ -18,7 +18,9 @@ from journal._consumers.progress import failures, handover
 from journal._consumers.progress.lag import has_unread
 from journal._consumers.progress.ownership import OwnedCursor
 from journal._consumers.progress.positions import WalkPositions, next_cursor
-from journal._core.requests import (
+from journal._log import reading, waiting
+from journal._log.hooks import Hooks
+from journal._primitives.requests import (
     IDLE_POLL_SECONDS,
     OUTAGES,
     Context,
@@ -32,8 +34,6 @@ from journal._core.requests import (
     Watch,
     is_outage,
 )
-from journal._log import reading, waiting
-from journal._log.hooks import Hooks
 from journal._support.redaction import error_text
 from journal._timers.permission import record_hooks
 from recovery import Stop

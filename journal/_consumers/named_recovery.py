@@ -18,13 +18,13 @@ from journal._consumers.progress import failures
 from journal._consumers.progress.shared_cursor import SharedCursor
 from journal._consumers.repairs import resolutions
 from journal._consumers.rounds import EffectRounds, Start
-from journal._core.requests import Context, CursorChangedError, Read, RoundAbortedError, Steps, is_outage
 from journal._format.records import ActionRow
 from journal._format.tables import CURSOR_ACTIONS
 from journal._log import outbox
 from journal._log.hooks import Hooks
 from journal._log.reading import Scan
 from journal._log.restores import surviving_cursor
+from journal._primitives.requests import Context, CursorChangedError, Read, RoundAbortedError, Steps, is_outage
 from journal._support.generics import Method
 from journal._timers import permission, polling
 from journal.errors import CompactedCursorError

@@ -12,11 +12,11 @@ from sys import maxsize
 from typing import Final
 
 from journal import _storage
-from journal._core.requests import RoundAbortedError
 from journal._log.metadata import IMPORTED
 from journal._log.pacing import Pace, grown
 from journal._log.reading import Scan, unless_lost
 from journal._log.schemas import Schema
+from journal._primitives.requests import RoundAbortedError
 from journal._support.contexts import context_manager
 from journal.errors import CorruptRecordError, InvalidOperationError
 from journal.values import Committed

@@ -16,11 +16,11 @@ from journal._consumers.control import Control
 from journal._consumers.loop import Consumer
 from journal._consumers.pages import Pager
 from journal._consumers.progress.failures import FatalError
-from journal._core.requests import Acquire, Context, Read, Run, Steps
-from journal._core.validation import check_function, check_int
 from journal._log import outbox
 from journal._log.hooks import Hooks
 from journal._log.streams import check_not_compacted, read_last_dropped
+from journal._primitives.requests import Acquire, Context, Read, Run, Steps
+from journal._primitives.validation import check_function, check_int
 from journal._support.generics import T
 from journal.errors import CompactedCursorError, InvalidOperationError
 from journal.values import Committed

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from journal import _storage as store
-from journal._core.rows import all_rows
 from journal._effects import ledger
 from journal._effects.reading import read_effects, read_events, read_late_events
 from journal._format import records
 from journal._format.records import StoredEffectEvent
+from journal._primitives.rows import all_rows
 from journal._storage import PENDING_OUTCOMES, Reader, Row
 
 

@@ -10,7 +10,6 @@ import contextlib
 from typing import Final, Literal
 
 from journal._codec.errors import ValueRejectedError
-from journal._core.requests import CallbackError, CallbackExit, Lease, Log, Steps
 from journal._effects import late_records, ledger
 from journal._effects.calls import EffectCall, Progress
 from journal._effects.ledger import OUTCOME, State, advance, follow, record_of
@@ -22,6 +21,7 @@ from journal._format.records import (
     Phase,
     StoredEffectEvent,
 )
+from journal._primitives.requests import CallbackError, CallbackExit, Lease, Log, Steps
 from journal._storage import (
     OPEN,
     Decision,

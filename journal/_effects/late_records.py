@@ -5,11 +5,11 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from journal import _storage
-from journal._core.requests import Context, Steps
 from journal._effects import tombstones
 from journal._effects.ledger import advance, is_handled, phase_of, read_state, row_keys
 from journal._effects.reading import read_events
 from journal._format.records import ACCEPTED, AT_MOST_ONCE, FAILED, LATE, PRECEDING, VIA_RUN, StoredEffectEvent
+from journal._primitives.requests import Context, Steps
 from journal.errors import EffectPrunedError
 
 Unsent = tuple[StoredEffectEvent, StoredEffectEvent]

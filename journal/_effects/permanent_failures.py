@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from functools import partial
 
-from journal._core.requests import Read, Steps
 from journal._effects import ledger
 from journal._effects.calls import EffectCall, Progress
 from journal._effects.reading import last_permanent_failure
 from journal._format.records import IDEMPOTENT, StoredEffectEvent
+from journal._primitives.requests import Read, Steps
 
 
 def is_logged_as_unconfirmed(call: EffectCall) -> bool:

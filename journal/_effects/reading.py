@@ -14,8 +14,6 @@ from typing import Final
 
 from journal import _storage
 from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix
-from journal._core.rows import all_rows, get_all
-from journal._core.validation import check_limit
 from journal._effects.ledger import (
     PERMANENT_FAILURE,
     REPEATS_SUCCESS,
@@ -31,6 +29,8 @@ from journal._effects.ledger import (
 )
 from journal._format import records
 from journal._format.records import CLEARED, FAILED, UNCERTAIN, StoredEffectEvent
+from journal._primitives.rows import all_rows, get_all
+from journal._primitives.validation import check_limit
 from journal._storage import Reader, Row
 from journal.errors import CorruptRecordError, Key
 from journal.values import EffectEvent, EffectPhase, EffectRecord

@@ -10,10 +10,10 @@ import msgspec
 
 from journal._codec.errors import ValueRejectedError
 from journal._codec.keys import encode_key
-from journal._core.requests import Acquire, CallbackError, Context, Read, Run, Steps
-from journal._core.validation import check_function, describe_mistake
 from journal._effects.calls import load_result
 from journal._format.records import StepRecord
+from journal._primitives.requests import Acquire, CallbackError, Context, Read, Run, Steps
+from journal._primitives.validation import check_function, describe_mistake
 from journal._storage import PRUNED, STEPS, Conflict, Row, Write, digest, shorten
 from journal._support.sizes import VALUE_BYTES_MAX
 from journal.errors import CorruptRecordError, EffectPrunedError, Key

@@ -16,11 +16,11 @@ from journal._codec.errors import format_path
 from journal._codec.fields import lacks_field
 from journal._codec.payloads import decode_json
 from journal._codec.text import mask_varying
-from journal._core.requests import Read, Steps
 from journal._evolution.changes import ChangedDefault
 from journal._format.records import TimerRow
 from journal._log import reading
 from journal._log.schemas import Schema
+from journal._primitives.requests import Read, Steps
 from journal._support.marks import UNREADABLE_EVENT, has_mark
 from journal._timers.reports import scan_timers
 from journal.errors import CorruptRecordError, InvalidOperationError

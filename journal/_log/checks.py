@@ -9,11 +9,11 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from journal._core.requests import Steps
 from journal._format.records import OperationRecord, ReplicaRecord
 from journal._log.hooks import Hooks, StreamState, as_hook
 from journal._log.snapshots import StaleStateError, StateLoader, catch_up_all
 from journal._log.streams import Epoch, sequence_of
+from journal._primitives.requests import Steps
 from journal._storage import (
     STREAMS,
     Conflict,

@@ -10,10 +10,10 @@ from msgspec.structs import replace
 
 from journal import _storage
 from journal._codec.keys import check_name
-from journal._core.requests import Context, Log, Read, Steps
-from journal._core.validation import check_int, check_optional_stream
 from journal._format.records import CursorRow
 from journal._log.streams import check_cursor, check_not_compacted, cursor_reads
+from journal._primitives.requests import Context, Log, Read, Steps
+from journal._primitives.validation import check_int, check_optional_stream
 from journal._support.sizes import STREAM_BYTES_MAX
 from journal.errors import CorruptRecordError
 from journal.values import Cursor

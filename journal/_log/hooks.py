@@ -18,12 +18,12 @@ import msgspec
 from journal._codec.keys import check_name
 from journal._codec.payloads import Codec, TypeCodec
 from journal._codec.types import alternatives
-from journal._core.requests import Callback
-from journal._core.validation import check_bool, check_function, check_int, check_int64
 from journal._log.empty_loads import EmptyLoads
 from journal._log.schemas import Schema
 from journal._log.streams import Epoch
 from journal._log.tag_declarations import DeclaredTag, SeenTags, Tag, declare_tags
+from journal._primitives.requests import Callback
+from journal._primitives.validation import check_bool, check_function, check_int, check_int64
 from journal._support.generics import Answered, T
 from journal._support.marks import REFUSED_EVENT
 from journal._support.redaction import error_text

@@ -9,12 +9,12 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from journal._codec.keys import check_name
-from journal._core.requests import Context, Steps
-from journal._core.validation import check_iterable, check_stream
 from journal._log.append import commit_operations, encode_operation
 from journal._log.hooks import Hooks
 from journal._log.metadata import encode_imported
 from journal._log.new_operation import NewOperation
+from journal._primitives.requests import Context, Steps
+from journal._primitives.validation import check_iterable, check_stream
 from journal._storage import PAGE_BYTES_MAX, PAGE_RECORDS
 from journal._support.marks import REFUSED_EVENT, TOO_MANY_TAG_VALUES, has_mark
 from journal._support.sizes import ACTOR_BYTES_MAX, OP_ID_BYTES_MAX

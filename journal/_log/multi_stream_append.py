@@ -7,12 +7,12 @@ from typing import Any
 from uuid import UUID
 
 from journal._codec.keys import check_name
-from journal._core.requests import Context, Steps
-from journal._core.validation import check_int, check_iterable, check_stream
 from journal._log.append import commit_operations, encode_operation
 from journal._log.hooks import Hooks
 from journal._log.metadata import encode_metadata
 from journal._log.new_operation import NewOperation
+from journal._primitives.requests import Context, Steps
+from journal._primitives.validation import check_int, check_iterable, check_stream
 from journal._support.sizes import ACTOR_BYTES_MAX, OP_ID_BYTES_MAX
 from journal.values import AlreadyCommitted, Committed
 

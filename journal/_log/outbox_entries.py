@@ -20,10 +20,10 @@ from journal._codec.errors import ValueRejectedError
 from journal._codec.keys import check_name
 from journal._codec.names import CLASS_FIELD, CLASS_FIELD_JSON
 from journal._codec.payloads import decode_json
-from journal._core.validation import check_time
 from journal._format.records import OutboxRow
 from journal._log.metadata import check_encoded
 from journal._log.schemas import Schema
+from journal._primitives.validation import check_time
 from journal._support import sizes
 from journal.errors import CorruptRecordError
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from journal._core.requests import Read, Steps
-from journal._core.validation import check_int, check_stream
 from journal._format.records import SnapshotRow
 from journal._log.hooks import Hooks, StreamState, run_hooks
 from journal._log.reading import envelopes
 from journal._log.restores import surviving_cursor
 from journal._log.snapshots import StateLoader
 from journal._log.streams import FIRST_EPOCH, Epoch, check_not_compacted, read_epoch
+from journal._primitives.requests import Read, Steps
+from journal._primitives.validation import check_int, check_stream
 from journal._storage import Reader
 from journal.errors import CompactedCursorError, CorruptRecordError, InvalidCursorError, StateErasedError
 from journal.values import Loaded

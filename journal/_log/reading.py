@@ -15,11 +15,11 @@ from operator import attrgetter, methodcaller
 from typing import Final
 
 from journal import _storage
-from journal._core.validation import check_int, check_optional_stream, check_stream
 from journal._format.records import PrunedRecord, is_erased
 from journal._log import streams as log_streams
 from journal._log.restores import check_not_lost
 from journal._log.schemas import Schema, TypeFilter, decode_envelope, decode_envelopes
+from journal._primitives.validation import check_int, check_optional_stream, check_stream
 from journal._support.sizes import STREAM_BYTES_MAX
 from journal.errors import CompactedCursorError, CorruptRecordError, InvalidOperationError
 from journal.values import Committed, Cursor

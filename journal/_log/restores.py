@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from journal._core.requests import Context, Read, Steps
 from journal._format.records import GAP_END_MIN, GapRecord, RestoredRow
+from journal._primitives.requests import Context, Read, Steps
 from journal._storage import GAPS, Reader, pack_u64, prefix_end, read_restored, scan_valid
 from journal.errors import InvalidCursorError
 

@@ -8,13 +8,13 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
-from journal._core.requests import Context
-from journal._core.validation import check_bool, check_int, check_limit
 from journal._log.pacing import Pace
 from journal._log.reading import Scan, check_range, unless_lost
 from journal._log.restores import check_not_lost
 from journal._log.schemas import Schema
 from journal._log.streams import check_in_log, check_not_compacted, read_epoch
+from journal._primitives.requests import Context
+from journal._primitives.validation import check_bool, check_int, check_limit
 from journal._storage import PAGE_RECORDS, Reader
 from journal.errors import CompactedCursorError, CorruptRecordError, InvalidOperationError
 from journal.values import Committed

@@ -15,15 +15,15 @@ from msgspec.structs import replace
 
 from journal._codec.errors import TypeMismatchError
 from journal._codec.payloads import decode_json
-from journal._core.requests import Read, Steps
-from journal._core.rows import pages
-from journal._core.validation import check_stream
 from journal._format.packing import DIGEST_BYTES
 from journal._format.records import OperationRecord, SnapshotRow
 from journal._log.folding import Folder, StateReplay
 from journal._log.hooks import Hooks, StreamState, run_hooks
 from journal._log.schemas import decode_envelope
 from journal._log.streams import FIRST_EPOCH, Epoch, read_epoch, read_stream
+from journal._primitives.requests import Read, Steps
+from journal._primitives.rows import pages
+from journal._primitives.validation import check_stream
 from journal._storage import (
     AFTER_SNAPSHOT,
     PAGE_RECORDS,

@@ -8,10 +8,10 @@ from typing import Final
 
 import msgspec
 
-from journal._core.validation import check_int
 from journal._format.records import EpochRecord, ResetRecord
 from journal._format.tables import BY_FLOOR, BY_LAST_DROPPED, floor_keys
 from journal._log.restores import check_not_lost
+from journal._primitives.validation import check_int
 from journal._storage import (
     EPOCHS,
     STREAMS,

@@ -12,10 +12,10 @@ import msgspec
 from journal._codec.keys import check_name
 from journal._codec.names import CLASS_FIELD, StoredNames
 from journal._codec.payloads import decode_json
-from journal._core.validation import check_function, check_iterable, check_stream_prefixes
 from journal._format.records import RequiredTags
 from journal._format.tables import tag_mark_key
 from journal._log.schemas import Schema, TypeFilter
+from journal._primitives.validation import check_function, check_iterable, check_stream_prefixes
 from journal._support.generics import T
 from journal._support.sizes import STREAM_BYTES_MAX, VALUE_BYTES_MAX
 from journal.values import Tagged

@@ -6,7 +6,6 @@ from functools import partial
 from typing import Final
 
 from journal import _storage
-from journal._core.requests import Context, Read, Steps, Watch
 from journal._format.records import GAP_END_MIN
 from journal._log import outbox, streams as log_streams
 from journal._log.hooks import Hooks
@@ -14,6 +13,7 @@ from journal._log.pacing import Pace
 from journal._log.reading import Scan, head
 from journal._log.restores import check_not_lost
 from journal._log.schemas import Schema
+from journal._primitives.requests import Context, Read, Steps, Watch
 from journal.values import Committed, Cursor
 
 ANY_RECORD: Final = b"\xffrecord"

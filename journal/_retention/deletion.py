@@ -16,10 +16,10 @@ import msgspec
 
 from journal import _storage as store
 from journal._codec.payloads import decode_json
-from journal._core.requests import Context
 from journal._format import records
 from journal._format.records import CONTENT_FIELDS, ERASED_PREFIX, LogRecord, OperationRecord, PrunedRecord
 from journal._log.reading import records_at
+from journal._primitives.requests import Context
 from journal._storage import Decision, KeyRange, Reader, Row, SpaceClass, Write, index_keys, pack_u64
 
 ROWS_PER_PREFIX_MAX: Final = 512

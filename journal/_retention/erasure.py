@@ -16,8 +16,6 @@ from msgspec.structs import replace
 from journal._codec.keys import decode_key, encode_key
 from journal._consumers.progress import deferred
 from journal._consumers.repairs.cursor_actions import Indexes, erase_reasons, holds_event, read_index
-from journal._core.requests import Context, Read, Steps
-from journal._core.validation import check_stream
 from journal._effects import ledger
 from journal._format.records import (
     CLEARED,
@@ -36,6 +34,8 @@ from journal._log.cursors import read_cursors
 from journal._log.outbox_entries import entry_of
 from journal._log.reading import envelopes
 from journal._log.streams import FIRST_EPOCH, read_epoch, read_stream
+from journal._primitives.requests import Context, Read, Steps
+from journal._primitives.validation import check_stream
 from journal._retention import dependents, history
 from journal._retention.deletion import erased_operation
 from journal._storage import (

@@ -9,11 +9,11 @@ from typing import Any, Final
 from journal import _storage
 from journal._consumers.progress import lag
 from journal._consumers.repairs import cursor_actions
-from journal._core import requests
-from journal._core.validation import check_function, check_timedelta, nanoseconds
 from journal._effects import reading as effect_reading
 from journal._format.records import ACCEPTED, CLEARED, PrunedRecord, StepRecord, StoredEffectEvent
 from journal._log.cursors import SavedCursor, read_cursors
+from journal._primitives import requests
+from journal._primitives.validation import check_function, check_timedelta, nanoseconds
 from journal._retention import dependents
 from journal._retention.history import read_versions
 from journal.errors import JournalFullError

@@ -8,7 +8,7 @@ from functools import partial
 from itertools import chain
 from typing import Any
 
-from journal._core.requests import Steps
+from journal._primitives.requests import Steps
 from journal._runtime.handle import Handle
 from journal._runtime.iterators import FiniteItems
 from journal._runtime.sync_driver import SyncDriver

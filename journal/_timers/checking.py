@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from journal import _storage
-from journal._core.rows import pages
 from journal._format.records import TimerRow
 from journal._format.tables import TIMER_LISTS
+from journal._primitives.rows import pages
 from journal._storage import Reader
 from journal._timers import rows
 from journal.values import Finding

@@ -13,11 +13,11 @@ from functools import partial
 import msgspec
 
 from journal import _storage
-from journal._core.requests import Context, Read, Steps
 from journal._format.records import TimerHooksRow, TimerRow
 from journal._format.tables import TIMER_HOOKS
 from journal._log import outbox
 from journal._log.hooks import Hooks
+from journal._primitives.requests import Context, Read, Steps
 from journal._storage import Decision, Reader, SpaceClass, Write
 from journal._timers import rows
 from journal.errors import CorruptRecordError, JournalFullError

@@ -9,10 +9,10 @@ from itertools import chain
 from msgspec.structs import replace
 
 from journal import _storage
-from journal._core.requests import Context, Read, Steps
-from journal._core.rows import pages
 from journal._format.records import TimerRow
 from journal._format.tables import HELD_TIMERS, PENDING_TIMERS, TIMER_LISTS, TIMER_QUEUES
+from journal._primitives.requests import Context, Read, Steps
+from journal._primitives.rows import pages
 from journal._storage import Reader, SpaceClass, Write
 from journal._timers import checking, cron, permission, rows
 

@@ -7,9 +7,9 @@ from typing import Final
 
 from journal import _storage
 from journal._codec.payloads import decode_json
-from journal._core.validation import check_stream
 from journal._format.records import TimerRow
 from journal._format.tables import FAILING_TIMERS, HELD_TIMERS, PENDING_TIMERS, TIMER_LISTS
+from journal._primitives.validation import check_stream
 from journal._storage import Reader, Store
 from journal._support.sizes import SECOND_NS
 from journal._support.times import to_datetime

@@ -1,6 +1,6 @@
 """Combining writes. A store sees only the result, so that has to keep the preconditions of every part."""
 
-from journal._core.rows import combine
+from journal._primitives.rows import combine
 from journal._storage import Write
 
 

@@ -14,8 +14,8 @@ from journal._consumers.events.effect_calls import ConsumerItem, ConsumerWork
 from journal._consumers.progress.ownership import OwnedCursor
 from journal._consumers.progress.positions import next_cursor
 from journal._consumers.repairs.known_actions import KnownActions
-from journal._core.requests import Context, Read, RoundAbortedError, Steps
 from journal._log.streams import check_not_compacted
+from journal._primitives.requests import Context, Read, RoundAbortedError, Steps
 from journal.errors import InvalidOperationError
 from journal.values import Committed
 from recovery import Settled

@@ -21,11 +21,11 @@ from journal._consumers.progress.cursor_rows import SAVE_SECONDS
 from journal._consumers.progress.ownership import OwnedCursor
 from journal._consumers.repairs import cursor_actions
 from journal._consumers.repairs.known_actions import KnownActions
-from journal._core.requests import IDLE_POLL_SECONDS, Context, Read, Steps
 from journal._format.packing import encode
 from journal._format.records import ActionRow, CircuitRow, CursorRow, WaitingCounts
 from journal._format.tables import DEFERRED_EVENTS, RESOLVED_EVENTS
 from journal._log.cursors import next_revision
+from journal._primitives.requests import IDLE_POLL_SECONDS, Context, Read, Steps
 from recovery.scheduling.scheduler import Summary
 
 _CAUGHT_UP_SAVE_SECONDS: Final = 0.05

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from journal._core.requests import Callback, Context, Steps
 from journal._log.hooks import Hooks
+from journal._primitives.requests import Callback, Context, Steps
 from journal._timers import firing
 from journal.values import Committed
 from recovery.settler import with_note

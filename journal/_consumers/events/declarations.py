@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Literal
 
-from journal._core.requests import Log, Steps
 from journal._effects.calls import EffectCall
 from journal._format.records import StoredEffectEvent
+from journal._primitives.requests import Log, Steps
 from recovery import Intent
 
 

@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from journal._consumers.repairs import cursor_actions
-from journal._core.requests import Log, Read, Steps
 from journal._effects import ledger
 from journal._effects.calls import EffectCall
 from journal._log.cursors import read_row
+from journal._primitives.requests import Log, Read, Steps
 from journal._storage import Reader
 from journal._support.marks import DISMISSED, add_mark
 from journal.errors import EffectConflictError

@@ -17,10 +17,10 @@ from journal._consumers.progress import deferred, delays
 from journal._consumers.progress.cursor_rows import CursorView
 from journal._consumers.progress.ownership import OwnedCursor
 from journal._consumers.repairs import resolutions
-from journal._core import requests
 from journal._format.tables import DEFERRED_EVENTS
 from journal._log.hooks import Hooks
 from journal._log.reading import Scan
+from journal._primitives import requests
 from journal.values import Committed
 from recovery.source import WalkOptions
 

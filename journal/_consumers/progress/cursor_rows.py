@@ -12,11 +12,11 @@ from msgspec.structs import replace
 from journal import _storage
 from journal._consumers.progress.deferred import Rows
 from journal._consumers.progress.failures import after_progress
-from journal._core.requests import Context, CursorChangedError, CursorLostError, Steps
-from journal._core.validation import check_optional_stream
 from journal._effects.calls import Progress
 from journal._format.records import CursorRow
 from journal._log.cursors import READ_MODEL_KIND, cursor_key, read_row
+from journal._primitives.requests import Context, CursorChangedError, CursorLostError, Steps
+from journal._primitives.validation import check_optional_stream
 from journal.errors import CorruptRecordError
 
 SAVE_SECONDS: Final = 1.0

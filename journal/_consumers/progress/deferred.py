@@ -20,13 +20,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from journal import _storage
-from journal._core.requests import Read, Steps
-from journal._core.rows import get_all
 from journal._format.packing import name_key
 from journal._format.records import CursorRow, FailedRow
 from journal._format.tables import DEFERRED_EVENTS, FAILED_EVENTS, RESOLVED_EVENTS
 from journal._log import cursors
 from journal._log.reading import Scan
+from journal._primitives.requests import Read, Steps
+from journal._primitives.rows import get_all
 
 ROWS_PER_COMMIT: Final = 1_024
 """This many changed rows are worth a commit. More would keep other writers waiting."""

@@ -11,12 +11,12 @@ from typing import Final
 
 from journal import _storage
 from journal._consumers.progress.deferred import has_passed
-from journal._core.requests import Context, DeadlineError, Read, Steps, Watch, bounded
-from journal._core.validation import check_bool, check_int
 from journal._log import reading
 from journal._log.cursors import cursor_key, read_row
 from journal._log.restores import check_not_lost
 from journal._log.streams import check_cursor, check_in_log, read_last_dropped
+from journal._primitives.requests import Context, DeadlineError, Read, Steps, Watch, bounded
+from journal._primitives.validation import check_bool, check_int
 from journal.errors import CompactedCursorError
 from recovery.retry import Duration, to_seconds
 

@@ -18,10 +18,10 @@ from journal._consumers.progress.cursor_rows import CursorView
 from journal._consumers.progress.deferred import delete_void_rows, read_failures
 from journal._consumers.progress.failures import NEEDS_HANDLER, after_progress
 from journal._consumers.progress.handover import can_decode
-from journal._core.requests import Context, CursorChangedError, Read, RoundAbortedError, Steps, StoppingError
 from journal._format.records import CursorRow
 from journal._log.cursors import READ_MODEL_KIND, RECOVER_KIND, next_revision
 from journal._log.schemas import Schema
+from journal._primitives.requests import Context, CursorChangedError, Read, RoundAbortedError, Steps, StoppingError
 from journal.errors import JournalError
 
 

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from journal import _storage
 from journal._consumers.repairs import cursor_actions, resolutions
-from journal._core.requests import Context, Read, Steps
 from journal._format.records import ActionRow
+from journal._primitives.requests import Context, Read, Steps
 
 RETRY_CRASHES_MAX: Final = 3
 """The retry of a parked event fails once this many owners have died since it was requested. It may be the cause."""

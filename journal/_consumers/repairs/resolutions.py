@@ -16,8 +16,6 @@ from journal import _storage
 from journal._codec.keys import decode_key
 from journal._consumers.progress import deferred
 from journal._consumers.repairs import cursor_actions
-from journal._core.requests import Context, Read, Steps
-from journal._core.rows import pages
 from journal._effects import ledger
 from journal._format import records
 from journal._format.records import PARK_ACTION, ActionRow, CursorRow, OperationRecord, StoredEffectEvent
@@ -26,6 +24,8 @@ from journal._log.cursors import EFFECT_KINDS, cursor_key, next_revision, read_c
 from journal._log.metadata import decode_metadata
 from journal._log.reading import records_at
 from journal._log.streams import read_epochs
+from journal._primitives.requests import Context, Read, Steps
+from journal._primitives.rows import pages
 from journal.errors import CorruptRecordError, EffectConflictError
 from journal.values import Committed, EffectRecord
 from recovery import Stop

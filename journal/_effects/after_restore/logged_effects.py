@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from journal import _storage
 from journal._codec.keys import key_text, keys_with_text
-from journal._core.requests import Context
 from journal._effects import ledger
 from journal._effects.reading import read_events
 from journal._format.records import (
@@ -24,6 +23,7 @@ from journal._format.records import (
     LoggedEffectRow,
     StoredEffectEvent,
 )
+from journal._primitives.requests import Context
 from journal.errors import Key
 
 ACKNOWLEDGE_LOST: Final = "acknowledge_lost"

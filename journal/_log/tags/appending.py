@@ -6,13 +6,13 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from journal._core.requests import Context, Steps
 from journal._format.records import RequiredTag, RequiredTags
 from journal._format.tables import TAG_COMPLETE, tag_value_key
 from journal._log.hooks import Hooks, as_hook
 from journal._log.new_operation import NewOperation
 from journal._log.tag_declarations import SeenTags
 from journal._log.tags import marks
+from journal._primitives.requests import Context, Steps
 from journal._storage import Conflict, Decision, Receipt, Write
 from journal._support.marks import TOO_MANY_TAG_VALUES, add_mark
 from journal.errors import InvalidOperationError, JournalBusyError

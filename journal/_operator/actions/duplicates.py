@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from journal._core.requests import Steps
-from journal._core.rows import combine
 from journal._effects.duplicates import read_duplicates
 from journal._format.records import VIA_RESOLVE, StoredEffectEvent
+from journal._primitives.requests import Steps
+from journal._primitives.rows import combine
 from journal._storage import Decision, Reader, Row, Write, index_keys
 
 

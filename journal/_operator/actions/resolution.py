@@ -11,9 +11,6 @@ from msgspec.structs import replace
 from journal._codec.errors import ValueRejectedError
 from journal._codec.keys import encode_key
 from journal._consumers.repairs import cursor_actions, resolutions
-from journal._core.requests import Acquire, Context, Read, Steps
-from journal._core.rows import combine
-from journal._core.validation import check_bool, check_int, check_reason
 from journal._effects import tombstones
 from journal._effects.after_restore import logged_effects
 from journal._effects.after_restore.rules import DOUBTS
@@ -44,6 +41,9 @@ from journal._format.records import (
     Phase,
     StoredEffectEvent,
 )
+from journal._primitives.requests import Acquire, Context, Read, Steps
+from journal._primitives.rows import combine
+from journal._primitives.validation import check_bool, check_int, check_reason
 from journal._retention import dependents
 from journal._storage import Decision, Reader, Receipt, Row, SpaceClass, Write
 from journal._support.redaction import error_text

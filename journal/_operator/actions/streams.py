@@ -24,7 +24,6 @@ from journal._consumers.loop import sleep
 from journal._consumers.progress import deferred, delays
 from journal._consumers.progress.deferred import ROWS_PER_COMMIT
 from journal._consumers.repairs import cursor_actions, resolutions
-from journal._core.requests import Context, Read, Steps
 from journal._effects import ledger
 from journal._effects.after_restore import logged_effects
 from journal._format.records import ACCEPTED, FAILED, ActionRow, CursorRow, StoredEffectEvent
@@ -32,6 +31,7 @@ from journal._log import cursors, reading
 from journal._operator.actions import resolution
 from journal._operator.actions.consumers import moved_row, read_failure, read_success, require_cursor
 from journal._operator.reports.labels import stored_name
+from journal._primitives.requests import Context, Read, Steps
 from journal.errors import NotPerformed
 from journal.values.admin import StreamChange
 

@@ -8,9 +8,9 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from journal import _storage
-from journal._core.holds import hold_key
 from journal._format.tables import LOST_WORK
 from journal._log.streams import read_epochs
+from journal._primitives.holds import hold_key
 from journal._restore import lost_work
 from journal._restore.lost_work import Holder
 from journal.values.admin import CursorStatus

@@ -10,10 +10,10 @@ import msgspec
 
 from journal._codec.keys import decode_key
 from journal._codec.payloads import decode_json
-from journal._core.validation import check_int, check_limit
 from journal._effects.ledger import event_of
 from journal._format import records
 from journal._log.streams import shown_name
+from journal._primitives.validation import check_int, check_limit
 from journal._storage import (
     PAGE_RECORDS,
     Reader,

@@ -14,10 +14,10 @@ from journal import _storage
 from journal._consumers.pages import Pager
 from journal._consumers.progress import lag, ownership
 from journal._consumers.progress.failures import StuckError
-from journal._core.requests import Callback, Context, Log, Read, Run, Steps
 from journal._format.records import CursorRow
 from journal._log import cursors, reading, restores, streams
 from journal._log.schemas import Schema
+from journal._primitives.requests import Callback, Context, Log, Read, Run, Steps
 from journal.contrib._read_models.tables import Checkpoint, Definition, EndedTransactionError, Tables, transaction
 from journal.errors import CompactedCursorError, InvalidOperationError
 from journal.values import Committed

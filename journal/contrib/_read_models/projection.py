@@ -9,9 +9,9 @@ from typing import Final
 from journal._consumers.control import Control
 from journal._consumers.loop import sleep
 from journal._consumers.project import Projection
-from journal._core.requests import Context, CursorChangedError, Log, Read, RoundAbortedError, Steps, StoppingError
 from journal._log.cursors import READ_MODEL_KIND
 from journal._log.hooks import Hooks
+from journal._primitives.requests import Context, CursorChangedError, Log, Read, RoundAbortedError, Steps, StoppingError
 from journal.contrib._read_models.checkpoints import Checkpoints
 from journal.contrib._read_models.tables import Checkpoint
 from journal.errors import CompactedCursorError

@@ -10,7 +10,7 @@ import pytest
 import journal
 from journal import Committed, Intent, Journal, Retry
 from journal._consumers.progress.ownership import OwnedCursor
-from journal._core.requests import Callback, Steps
+from journal._primitives.requests import Callback, Steps
 from tests.support.consumers import run_consumer
 from tests.support.cursors import delete_running_cursor
 from tests.support.stubs import RecordingLogger, Stub

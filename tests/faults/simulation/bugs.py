@@ -16,13 +16,13 @@ from journal._consumers.concurrent.saver import Saver
 from journal._consumers.consume import EffectConsumer
 from journal._consumers.progress import deferred
 from journal._consumers.project import ReadModelConsumer
-from journal._core.requests import Acquire, Run
 from journal._effects import endings as effect_endings, intents, ledger, lookups, outcomes, protocol
 from journal._effects.after_restore import lost_attempts
 from journal._effects.calls import EffectCall, Progress
 from journal._format.records import GAP_END_MIN, VIA_RECONCILE, VIA_RUN, Via
 from journal._format.tables import DEFERRED_EVENTS
 from journal._log import restores
+from journal._primitives.requests import Acquire, Run
 from journal._storage import STREAMS, Write
 from recovery import Verdict
 from recovery.halts import Halts

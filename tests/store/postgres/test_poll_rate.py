@@ -7,8 +7,8 @@ import pytest
 
 import journal
 from journal import Journal
-from journal._core.requests import Watch
 from journal._log.waiting import ANY_EVENT
+from journal._primitives.requests import Watch
 
 pytestmark = pytest.mark.postgres
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from journal._core import holds
+from journal._primitives import holds
 from journal._restore import lost_work
 from journal._restore.loss_finder import LossFinder
 from tests.faults.operations.restores.holds.histories import History, ViolationError, histories, run

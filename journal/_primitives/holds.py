@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from journal._core.requests import Context
 from journal._format.records import HoldSubject, OperationRecord
 from journal._format.tables import EARLY_COMMANDS, HOLDS, LOST_IDS
+from journal._primitives.requests import Context
 from journal._storage import (
     STREAMS,
     Reader,

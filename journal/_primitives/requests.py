@@ -1,6 +1,6 @@
-"""The requests that core functions yield to a *driver*, the runtime object that performs their I/O and callbacks.
+"""The requests that the journal's rules yield to a *driver*, which performs their I/O and callbacks.
 
-Core functions are generators. They yield a request, and the driver sends its result or throws its exception. The same
+The rules are generators. They yield a request, and the driver sends its result or throws its exception. The same
 generator therefore runs in a thread or on an event loop.
 
 Besides the requests below and in `recovery.requests`, a generator yields a `Write` or a `Decision` to commit it, and
