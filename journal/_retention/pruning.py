@@ -142,12 +142,10 @@ def _decide_prune(
         rewrites |= {effect_row.position: PrunedRecord(effect_row.position, at) for effect_row in effect_rows}
         has_succeeded = isinstance(state.record, StepRecord) or state.record.phase is ACCEPTED
         if has_succeeded:  # Keep a digest of its key, so that it does not run again.
+            guarantee = getattr(state.record, "guarantee", None)
+            attempts = getattr(state.record, "attempts", 0)
             rewrites[state.position] = PrunedRecord(
-                first=state.position,
-                at=at,
-                key=_storage.digest(state.key),
-                guarantee=getattr(state.record, "guarantee", None),
-                attempts=getattr(state.record, "attempts", 0),
+                first=state.position, at=at, key=_storage.digest(state.key), guarantee=guarantee, attempts=attempts
             )
         rows += [(key, None) for key in _storage.index_keys(state.record)]
     return _storage.Write(

@@ -188,8 +188,9 @@ def _shared_refusal(dependent: _Dependent) -> StuckError:
     )
 
 
-class _PostgresCatalog(msgspec.Struct, frozen=True):
-    execute: Execute
+class _PostgresCatalog:
+    def __init__(self, execute: Execute) -> None:
+        self.execute = execute
 
     async def find(self, name: str) -> str | None:
         """Return the one qualified spelling of a table's name, or `None` if there is no such table."""
@@ -205,10 +206,11 @@ class _PostgresCatalog(msgspec.Struct, frozen=True):
         await self.execute(f"LOCK TABLE {table} IN EXCLUSIVE MODE")
 
 
-class _SqliteCatalog(msgspec.Struct, frozen=True):
+class _SqliteCatalog:
     """Has the same methods as `_PostgresCatalog`."""
 
-    execute: Execute
+    def __init__(self, execute: Execute) -> None:
+        self.execute = execute
 
     async def find(self, name: str) -> str | None:
         *qualifier, table = split(name)
