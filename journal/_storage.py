@@ -534,7 +534,10 @@ def read_restored(reader: Reader) -> RestoredRow | None:
 
 
 def count_records(reader: Reader, through: int) -> int:
-    """Return how many records were committed up to the one at a position. Each readable gap counts as one."""
+    """Return how many records were committed up to the one at a position.
+
+    A `GapRecord` takes up many positions after a restore, but counts as one record if it can be read.
+    """
     if through < GAP_END_MIN:
         return through
     rows: Iterator[Row[GapRecord]] = scan_range(reader, GAPS, GAPS + pack_u64(through + 1))

@@ -1,5 +1,8 @@
 """Readers that keep their place in the log with a cursor, and act on each event after it.
 
+A *walk* is one pass over the events after a position, which settles each of them. A *round* is one iteration of a
+reader's main loop: it handles unread events and advances the cursor, after which the reader saves, waits or retries.
+
 Each public call has a module here:
 
     recover         `recover` with a position: one walk of `recovery.walker`

@@ -83,7 +83,7 @@ class Consumer(ABC):
         """Run one round: handle unread events, and update the cursor's `position`."""
 
     def _has_gone_back(self) -> Steps[bool]:
-        """Return whether events that were handled need another round."""
+        """Return whether events have to be handled again, because a read model's checkpoint has moved back."""
         yield from ()
         return False
 

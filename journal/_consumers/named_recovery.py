@@ -132,8 +132,9 @@ class _Recovery(EffectRounds):
     def _load(self) -> Steps[None]:
         """Read the cursor's actions and then its position. Create the cursor if it is new.
 
-        In the other order, an operator could move the cursor between the two reads. We would then have the old position
-        with an up-to-date fence, and nothing would stop us from running the events that the move passed.
+        In the other order, an operator could move the cursor between the two reads. We would then have the old
+        position, but count the move among the actions that we know. Our intents only conflict with newer actions, so
+        nothing would stop us from running the events that the move passed.
         """
         yield from Read(self.actions.read, is_long=True)
         must_exist = not self._may_create

@@ -49,7 +49,7 @@ class Pager:
     def read(self, reader: _storage.Reader, schema: Schema, stream: str | None, after: int) -> list[Committed]:
         """Check a cursor, and return whole commits of up to `Pace.size` events in all, or else one larger commit.
 
-        Within a page that has failed, return one commit, which finds the cause.
+        After a page has failed, return its commits one at a time, to narrow down which of them causes the failure.
         """
         size = self._size()
         # The extra event shows whether a commit goes on.
@@ -62,7 +62,10 @@ class Pager:
         return events[: _page_end(events, 0, 1 if after in self._failed else size)] if events else []
 
     def pages(self, events: list[Committed], after: int) -> Iterator[list[Committed]]:
-        """Yield the result of `read` in pages of up to `PAGE_RECORDS` events or one commit, until it is too old."""
+        """Yield the result of `read` in pages of up to `PAGE_RECORDS` events or one commit.
+
+        Stop early if applying the pages takes so long that the remaining events should be read again.
+        """
         pace = self._pace
         while pace.count < len(events) and (not pace.count or pace.is_fresh()):
             page = events[pace.count : _page_end(events, pace.count, _storage.PAGE_RECORDS)]

@@ -73,8 +73,8 @@ def is_acknowledged(logged: LoggedEffectRow | None) -> bool:
 def remember(effects: list[LoggedEffectRow], reader: _storage.Reader, _: object) -> _storage.Write:
     """Return the write that stores logged effects, except those of which the journal has later knowledge.
 
-    Its answer lists the keys that succeeded before the restore, and have run again without being idempotent.
-    The write makes each of them a known duplicate.
+    Its `answer` lists the keys that succeeded before the restore, and have run again without being idempotent. For each
+    of them, the write also adds a `LATE` record, so that the journal reports the effect as a duplicate.
     """
     related = _read_related(reader, effects)
     new_rows: dict[bytes, bytes | None] = {}
@@ -131,13 +131,16 @@ def _allows_repeat(entry: StoredEffectEvent) -> bool:
 
 
 def _unreported_success(reader: _storage.Reader, state: ledger.State) -> list[StoredEffectEvent]:
-    """Return the record that makes an effect a known duplicate, unless it exists."""
+    """Return the `LATE` record that reports an effect's success in the old logs, unless it is already stored."""
     late = late_success(state.record)
     return [] if any(reader.get(_storage.index_keys(late))) else [late]
 
 
 def late_success(entry: StoredEffectEvent) -> StoredEffectEvent:
-    """Build the record of a logged success that `entry` does not account for. The lost attempt has no owner."""
+    """Build a `LATE` record for a success that the old logs show, in addition to the attempts up to `entry`.
+
+    The record's owner is 0, because the restore has lost which owner made that attempt.
+    """
     return replace(entry, phase=LATE, previous=0, owner=0, proof=None, reason=ACCEPTED.label)
 
 
@@ -154,7 +157,10 @@ def _supersedes(reader: _storage.Reader, state: ledger.State, effect: LoggedEffe
 
 
 def _merge(stored: LoggedEffectRow, logged: LoggedEffectRow) -> LoggedEffectRow:
-    """Combine two readings of the logs, each of which may lack lines. A failure does not undo a success."""
+    """Combine an effect's stored row with what a later confirmation has found in the logs.
+
+    Either confirmation may have been given incomplete logs. A later failure does not undo a success.
+    """
     earlier, later = sorted(
         (stored, logged), key=lambda row: (row.position, row.is_overruled, _BY_CAUTION.index(row.outcome))
     )
