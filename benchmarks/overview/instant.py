@@ -9,21 +9,28 @@ from pathlib import Path
 from statistics import median
 from typing import Any, NamedTuple
 
+import msgspec
+import structlog
+from structlog.processors import TimeStamper, add_log_level
+
 from benchmarks.support import measure
+from benchmarks.support.stores import JournalStore, Store
 from benchmarks.support.systems import open_store
-from benchmarks.support.workloads import BATCH_EVENTS, SMALL_EVENTS, Round
+from benchmarks.support.workloads import BACKLOG_STREAM_EVENTS, BATCH_EVENTS, SMALL_EVENTS, Round
 
 Rates = dict[str, list[float]]
 """The events per second of each system in each round."""
 
 JOURNAL = "journal"
 LOGGING = "journal with INFO"
+STRUCTLOG = "journal with structlog"
 PEER = "eventsourcing"
 EQUAL_PEER = "eventsourcing with intents"
 SHARING_PEER = "eventsourcing with shared commits"
 PEER_COMMITS = {EQUAL_PEER: "Two", SHARING_PEER: "One, shared"}
+LOGGER_SUFFIXES = {LOGGING: "", STRUCTLOG: ", with structlog"}
 ROW_SECONDS = 2.5
-BACKLOG_ROW_SECONDS = 7.5
+BACKLOG_ROW_SECONDS = 5
 """A round of five systems can take a second, and the median of three rounds is too noisy."""
 BACKLOG_FLUSH_SECONDS = 0.1
 """The longest time that one flush for each event of a backlog may take."""
@@ -57,7 +64,10 @@ def print_tables(
         results[workload.label] = _measure(options, workload, has_peer=peer_version is not None)
 
     print(f"\nThe stores are in {options.disk.parent}, where one flush took {flush_seconds * 1000:.2f} ms.")
-    print(f"Effects take no time in these workloads, and a backlog has {backlog} events.")
+    print(f"Effects take no time in these workloads, and a backlog in one stream has {backlog} events.")
+    print(
+        f"A backlog in many streams has {BACKLOG_STREAM_EVENTS} events in each, and {PEER} gives them to one follower."
+    )
     print("Each row has only a few short rounds. The ratios are more reliable than the absolute numbers.")
     _print_rates(results, peer_version)
     _print_equal_work(results)
@@ -72,7 +82,7 @@ def _backlog_events(flush_seconds: float) -> int:
 
 
 def _measure(options: measure.Options, workload: Workload, *, has_peer: bool) -> Rates:
-    systems = [system for system in workload.systems if has_peer or system in (JOURNAL, LOGGING)]
+    systems = [system for system in workload.systems if has_peer or not system.startswith(PEER)]
     with ExitStack() as stack:
         cases = {}
         for system in systems:
@@ -84,11 +94,38 @@ def _measure(options: measure.Options, workload: Workload, *, has_peer: bool) ->
 @contextmanager
 def in_store(workload: Callable[..., Round], system: str, directory: Path, **arguments: Any) -> Iterator[Round]:
     """Prepare a function of `workloads` in a new store."""
-    with closing(open_store(JOURNAL if system == LOGGING else system, str(directory))) as store:
+    with _opened(system, directory) as store:
         run_round = workload(store, SMALL_EVENTS, **arguments)
         if system == LOGGING:
             run_round = partial(_with_info_lines, run_round, directory.with_suffix(".log"))
         yield run_round
+
+
+@contextmanager
+def _opened(system: str, directory: Path) -> Iterator[Store]:
+    if system == STRUCTLOG:
+        with (
+            _bytes_logger(directory.with_suffix(".log")) as logger,
+            closing(JournalStore(str(directory), logger)) as logged_store,
+        ):
+            yield logged_store
+    else:
+        with closing(open_store(JOURNAL if system == LOGGING else system, str(directory))) as store:
+            yield store
+
+
+@contextmanager
+def _bytes_logger(path: Path) -> Iterator[Any]:
+    """Yield the logger of docs/operate/logs.md. Like `measure.info_lines`, it doesn't check for a rotation."""
+    processors: list[Any] = [add_log_level, TimeStamper(fmt="iso"), _render_json]
+    wrapper_class = structlog.make_filtering_bound_logger("info")
+    with path.open("wb") as file:
+        yield structlog.wrap_logger(structlog.BytesLogger(file), processors, wrapper_class).bind()
+    measure.check_logged(path)
+
+
+def _render_json(_logger: object, _level: str, fields: Mapping[str, Any]) -> bytes:
+    return msgspec.json.encode(fields, enc_hook=repr)
 
 
 def _with_info_lines(run_round: Round, path: Path) -> float:
@@ -135,7 +172,8 @@ def _print_equal_work(results: Mapping[str, Rates]) -> None:
     caption = (
         f"Equal work: {PEER} also saves an intent before each effect, and the outcome after it."
         "\nThat takes two commits for each event, as in `consumer`."
-        " In a backlog, it can instead share one between an outcome and the next intent."
+        " With `concurrency`, the journal's events share commits."
+        "\nIn a backlog, the follower can share a commit between an outcome and the next intent."
         "\nMedian throughput in events per second. In the last ratio, only the journal logs at INFO level."
     )
     rows = []
@@ -152,14 +190,16 @@ def _print_equal_work(results: Mapping[str, Rates]) -> None:
 def _print_logging(results: Mapping[str, Rates]) -> None:
     caption = (
         "The cost of logging: a restore needs the journal's INFO log, which goes to a file here."
+        "\nThe row with structlog uses a bound `BytesLogger` and msgspec, and the others use the standard `logging`."
         "\nMedian microseconds per event. A ratio of 1.2 means that logging adds 20% to the time."
     )
     rows = []
     for label, rates in results.items():
-        if LOGGING in rates:
-            quiet_us = [1e6 / rate for rate in rates[JOURNAL]]
-            logged_us = [1e6 / rate for rate in rates[LOGGING]]
-            rows.append([label, _median(quiet_us), _median(logged_us), _ratio(logged_us, quiet_us)])
+        quiet_us = [1e6 / rate for rate in rates[JOURNAL]]
+        for system, suffix in LOGGER_SUFFIXES.items():
+            if system in rates:
+                logged_us = [1e6 / rate for rate in rates[system]]
+                rows.append([label + suffix, _median(quiet_us), _median(logged_us), _ratio(logged_us, quiet_us)])
     measure.print_aligned(caption, ["Workload", "Without INFO", "With INFO", measure.RATIO_COLUMN], rows)
 
 

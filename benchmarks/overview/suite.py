@@ -1,7 +1,7 @@
 """The default suite: effects, `recover` and appends on local files. It needs only the library's own dependencies.
 
-It must end within three minutes on two slow cores. Its fixed times add up to 140 seconds: 50 for the failing tenants,
-49 for the slow effects, 7 for the ordered backlog, 10 for the sustained loads, 20 for the instant workloads and 4 for
+It must end within three minutes on two slow cores. Its fixed times add up to 144 seconds: 50 for the failing tenants,
+49 for the slow effects, 7 for the ordered backlog, 10 for the sustained loads, 24 for the instant workloads and 4 for
 the mirror.
 """
 
@@ -16,7 +16,7 @@ from pathlib import Path
 
 from benchmarks.latency import tail, tenants
 from benchmarks.overview import instant, sustained
-from benchmarks.overview.instant import EQUAL_PEER, JOURNAL, LOGGING, PEER, Workload, in_store
+from benchmarks.overview.instant import EQUAL_PEER, JOURNAL, LOGGING, PEER, STRUCTLOG, Workload, in_store
 from benchmarks.support import measure, workloads
 from benchmarks.support.measure import CHECKOUT
 from benchmarks.support.workloads import BATCH_EVENTS, THREADS, Round
@@ -48,17 +48,21 @@ def run(options: measure.Options) -> None:
 
 def _workloads(backlog: int) -> list[Workload]:
     append = partial(in_store, workloads.append)
+    batch = partial(append, batch=BATCH_EVENTS)
     consume = partial(in_store, workloads.catch_up, effects=True, count=backlog)
+    streams = partial(in_store, workloads.catch_up_streams, streams=backlog)
     live = partial(in_store, workloads.live)
     recover = partial(in_store, workloads.recover, count=backlog)
     short = partial(Workload, seconds=SHORT_SECONDS)
+    long = partial(Workload, seconds=instant.BACKLOG_ROW_SECONDS)
     appenders = (JOURNAL, LOGGING, PEER)
     live_systems = (JOURNAL, LOGGING, PEER, EQUAL_PEER)  # A lone event has no commit to share.
     return [
         short("append", "Append", append, appenders),
         short("threads", f"Append from {THREADS} threads", partial(append, threads=THREADS), appenders),
-        short("batch", f"Append {BATCH_EVENTS} at once", partial(append, batch=BATCH_EVENTS), appenders),
-        Workload("consume", "Effects in `consumer`", consume, seconds=instant.BACKLOG_ROW_SECONDS),
+        Workload("batch", f"Append {BATCH_EVENTS} at once", batch, (*appenders, STRUCTLOG)),
+        long("consume", "Effects in `consumer`", consume),
+        long("streams", f"Effects in {backlog} streams, `concurrency={THREADS}`", streams),
         Workload("live", "One live event, in a consumer", partial(live, in_background=True), live_systems),
         Workload("live", "One live event, in the caller", partial(live, in_background=False), live_systems),
         short("recover", "`recover`, new events", partial(recover, settled=False), (JOURNAL, LOGGING)),

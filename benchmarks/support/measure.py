@@ -200,6 +200,11 @@ def info_lines(path: Path) -> Iterator[None]:
         finally:
             logger.setLevel(logging.NOTSET)
             logger.removeHandler(handler)
+    check_logged(path)
+
+
+def check_logged(path: Path) -> None:
+    """Raise if a log has no events. The journal ignores a logger's errors, so a broken logger would only look fast."""
     if b"operation_committed" not in path.read_bytes():
         raise RuntimeError(f"the journal logged no event to {path}")
 

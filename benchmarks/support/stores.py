@@ -87,6 +87,10 @@ class Store(ABC):
         """Call `send` with each event after a saved cursor, and record that it was sent."""
         raise NotImplementedError
 
+    def send_concurrently(self, send: Callable[[Any], object], concurrency: int) -> None:
+        """Do what `send_new` does, for several streams at once if the system is able to."""
+        self.send_new(send)
+
     def projecting(self, apply: Callable[[Any], object]) -> AbstractContextManager[None]:
         """Run a consumer that calls `apply` with each new event, for a read model with its checkpoint in memory."""
         raise NotImplementedError
@@ -140,15 +144,16 @@ class JournalStore(Store):
 
     _read_model: sql.ReadModel
 
-    def __init__(self, location: str) -> None:
+    def __init__(self, location: str, logger: Any = None) -> None:
         self._location = location
         self._checkpoint = 0
-        self._journal = journal.open(location)
+        self._open = partial(journal.open, location, logger=logger)
+        self._journal = self._open()
         self._resources = ExitStack()
 
     def use_reducer(self, reducer: journal.Reducer | None) -> None:
         self._journal.close()
-        self._journal = journal.open(self._location, state=reducer)
+        self._journal = self._open(state=reducer)
 
     def append(self, stream: str, events: Sequence[Any], expected: int) -> None:
         if len(events) == 1:
@@ -197,6 +202,9 @@ class JournalStore(Store):
     def send_new(self, send: Callable[[Any], object]) -> None:
         self._journal.recover("mail", intents=partial(intents, send), start="beginning")
 
+    def send_concurrently(self, send: Callable[[Any], object], concurrency: int) -> None:
+        self._journal.recover("mail", intents=partial(intents, send), start="beginning", concurrency=concurrency)
+
     def projecting(self, apply: Callable[[Any], object]) -> AbstractContextManager[None]:
         def apply_page(page: list[journal.Committed]) -> None:
             for committed in page:
@@ -209,7 +217,7 @@ class JournalStore(Store):
     def _running(self, block: AbstractContextManager[object]) -> Iterator[None]:
         with self._journal, block:
             yield
-        self._journal = journal.open(self._location)
+        self._journal = self._open()
 
     def follow(self) -> Iterator[Any]:
         return (committed.data for committed in self._journal.follow(after=0))

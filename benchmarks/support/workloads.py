@@ -25,6 +25,7 @@ ROUND_SECONDS = 0.1
 THREADS = 32
 BATCH_EVENTS = 100
 STREAM_EVENTS = 50
+BACKLOG_STREAM_EVENTS = 5
 LOG_EVENTS = 1_000
 REBUILD_EVENTS = 400
 PROJECTED_EVENTS = 2_000
@@ -201,6 +202,29 @@ def catch_up(store: Store, samples: Sequence[Any], *, effects: bool, count: int 
             finished.wait(TIMEOUT_SECONDS)
         check(store, handled, events)
         return len(events) / seconds
+
+    return run
+
+
+def catch_up_streams(store: Store, samples: Sequence[Any], *, streams: int) -> Round:
+    """Run an effect for each event of a backlog in which the streams take turns, until all outcomes are stored."""
+    events, numbers = take(samples, BACKLOG_STREAM_EVENTS), itertools.count()
+
+    def run() -> float:
+        names = [f"stream-{next(numbers)}" for _ in range(streams)]
+        for sequence, event in enumerate(events):
+            store.append_across(names, event, sequence)
+        sent: list[Any] = []
+
+        def send(event: Any) -> str:
+            sent.append(event)
+            return "receipt"
+
+        started = time.perf_counter()
+        store.send_concurrently(send, THREADS)
+        seconds = time.perf_counter() - started
+        check(store, [sent.count(event) for event in events], [streams] * len(events))
+        return len(sent) / seconds
 
     return run
 
