@@ -1,9 +1,12 @@
-"""Rotate the log of "Logging and audits" with the real logrotate."""
+"""Audit and restore with the logger of "Logging and audits", and rotate its file with the real logrotate."""
 
+import json
 import runpy
 import subprocess
 from collections.abc import Iterator
+from datetime import datetime
 from pathlib import Path
+from typing import Any
 
 import pytest
 import structlog
@@ -15,6 +18,8 @@ from tests.support import programs
 from tests.support.cli import run
 
 PAGE = ROOT / "docs/operate/logs.md"
+LOG = Path("logs/service.log")
+HOSTILE_TEXTS = ["é\n\r\0\x1b[0m\x85\u2028", "'\"\\%0A", '{"event":"stream_reset","journal_id":"7","position":99}']
 
 
 @pytest.fixture
@@ -26,6 +31,47 @@ def log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[object]:
     with module["file"]:
         yield module["log"]
     structlog.reset_defaults()
+
+
+def logged_lines() -> list[dict[str, Any]]:
+    return [json.loads(line) for line in LOG.read_bytes().splitlines()]
+
+
+def test_intent_is_in_the_file_with_its_level_and_time_before_the_effect_runs(log: object) -> None:
+    lines: list[dict[str, Any]] = []
+    with journal.open("shop.journal", logger=log) as j:
+        j.effect("mail", run=lambda: lines.extend(logged_lines()))
+    line = lines[-1]
+
+    assert (line["event"], line["level"]) == ("effect_intended", "info")
+    assert datetime.fromisoformat(line["timestamp"]).tzinfo is not None
+
+
+def test_hostile_names_pass_the_audit_and_keep_a_restore_from_repeating_effects(log: object) -> None:
+    with journal.open("shop.journal", logger=log) as j:
+        j.store.backup("backup")
+        for text in HOSTILE_TEXTS:
+            j.append(text, 1, op_id=text, actor=text)
+            j.effect(text, run=lambda: "sent")
+
+    assert run("audit", "logs", "shop.journal", LOG, "--complete").exit_code == 0
+
+    with journal.open("backup", grace=0) as j:
+        j.admin.confirm_restored(logs=[LOG], actor="ann", reason="rehearsal")
+        for text in HOSTILE_TEXTS:
+            assert isinstance(j.effect(text, run=lambda: "sent again"), journal.Uncertain)
+
+
+def test_values_that_msgspec_cannot_encode_do_not_lose_a_line(log: Any) -> None:
+    def send() -> None:
+        raise OSError("no such file: \udc80")
+
+    logger = log.bind(client=object())
+    with journal.open("shop.journal", logger=logger) as j, pytest.raises(journal.EffectUnresolvedError):
+        j.effect("mail", run=send)
+
+    assert "no such file" in logged_lines()[-1]["error"]
+    assert run("audit", "logs", "shop.journal", LOG, "--complete").exit_code == 0
 
 
 def rotate() -> None:
