@@ -3,11 +3,12 @@
 import contextlib
 import math
 import threading
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from datetime import timedelta
 from functools import partial
 from typing import Any
 
+import msgspec
 import pytest
 
 import journal
@@ -17,6 +18,7 @@ from journal._runtime.handle import import_postgres
 from journal._runtime.watcher import Watcher
 from journal._storage import read_ahead
 from tests.contract.recovery.payroll import BY, Payroll
+from tests.faults.postgres.audit import Restore
 from tests.support.network import Proxy
 from tests.support.postgres import connect, sql
 from tests.support.stubs import RecordingLogger
@@ -221,6 +223,66 @@ def test_projection_accepts_the_checkpoint_of_its_successor(
 
     assert [event.op_id for event in applied] == ["ann 1", "ann 2", "bob 1"]
     assert errors == []
+
+
+def read_events(j: Journal, after: int) -> list[int]:
+    """Read a cursor and a page of events through the copy, as a consumer does. Return the events' positions."""
+    encode_query = import_postgres("reader").encode_query
+    queries = [encode_query("get", keys=[cursor_key("wages")]), encode_query("events", position=after, count=256)]
+    store: Any = j._store
+    _, page = store._recent.read(queries)
+    rows, _ = msgspec.msgpack.decode(page)
+    return [position for _, position, *_ in rows]
+
+
+def test_one_refresh_serves_a_consumer_and_a_projection(
+    payroll: Payroll, other: Journal, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    j = payroll.j
+    read_events(j, after=0)
+    last_event = j.append("ann", {}, op_id="ann 1").position
+    j.run_effect("pay ann", str)
+    head = j.head()
+    new_event = other.append("bob", {}, op_id="bob 1").position
+    j.save_cursor("wages", head)  # Its reply shows that the copy has missed a commit.
+    reads = count_calls(monkeypatch, import_postgres("shared_reads").SharedReads, "read_with_reply")
+
+    assert read_events(j, after=head) == [new_event]
+    assert read_events(j, after=last_event) == [new_event]
+    assert len(reads) == 1
+    assert read_events(j, after=last_event - 1) == [last_event, new_event]
+
+
+def test_refresh_does_not_hide_an_event_that_the_copy_has_missed(payroll: Payroll, other: Journal) -> None:
+    j = payroll.j
+    read_events(j, after=0)
+    last_event = j.append("ann", {}, op_id="ann 1").position
+    j.run_effect("pay ann", str)
+    missed = other.append("bob", {}, op_id="bob 1").position
+    j.run_effect("pay bob", str)
+
+    assert read_events(j, after=j.head()) == []
+    assert read_events(j, after=last_event) == [missed]
+
+
+def test_refresh_does_not_hide_an_event_at_a_position_that_a_failover_has_freed(
+    proxy: Proxy, copy_server: Callable[[str], Restore]
+) -> None:
+    url = f"{proxy.url}?failover=lossless"  # Only a handle that has seen the lost commits can then notice the loss.
+    with journal.open(url) as j:
+        read_events(j, after=0)
+        last_event = j.append("ann", {}, op_id="ann 1").position
+        fail_over = copy_server("replica")
+        j.run_effect("pay ann", str)
+        lost_head = j.head()
+        fail_over()
+        with journal.open(url) as other:
+            new_event = other.append("bob", {}, op_id="bob 1").position
+        assert new_event < lost_head
+        assert j.admin.restored()
+
+        assert read_events(j, after=lost_head) == []
+        assert read_events(j, after=last_event) == [new_event]
 
 
 def test_consumers_do_not_wait_for_each_others_timeouts_in_an_outage(
