@@ -42,12 +42,11 @@ def insert_stored(connection: Any, row: bytes) -> int:
 
 
 def call_function(connection: Any, function: str, journal_id: str, **arguments: Any) -> int:
-    """Call `enqueue_v6` or `send_v6` with any arguments, and return the entry's ID. The default is a valid event."""
+    """Call a function of the outbox with any arguments, and return the entry's ID. The default is a valid event."""
     defaults: dict[str, Any] = {"stream": b"work", "op_id": b"1", "at": time.time_ns(), "payload": b"1"}
-    defaults |= {"not_before": 0, "handler": b"", "label_names": [], "label_values": [], "trace": b"", "root": 0}
-    defaults |= {"metadata": b"", "in_reaction": False, "family": b""}
-    if function == "send_v6":
-        defaults |= {"actor": b"", "event": None, "event_id": None}
+    defaults["metadata"] = b""
+    if function == "send_v11":
+        defaults["actor"] = b""
     arguments = {"expected_id": journal_id} | defaults | arguments
     placeholders = ", ".join(f"{name} => %({name})s" for name in arguments)
     return int(connection.execute(f"SELECT {function}({placeholders})", arguments).fetchone()[0])

@@ -14,38 +14,42 @@ from journal._format.records import OutboxRow
 from journal._support import django_connections
 from journal._support.imports import is_instance
 
-_RESERVED_PARAMETERS: Final = {
-    "not_before": 0,
-    "handler": b"",
-    "label_names": [],
-    "label_values": [],
-    "trace": b"",
-    "root": 0,
-    "in_reaction": False,
-    "family": b"",
-}
-"""The SQL functions require these, for the reserved fields of `OutboxRow`."""
+_HAS_CURRENT_FUNCTIONS: Final = "SELECT pg_catalog.to_regproc(':schema.send_v11') IS NOT NULL"
+"""A journal can be migrated while a handle is open. Trying the call instead would abort the caller's transaction."""
+_V6_ARGUMENTS: Final = (
+    "not_before => 0, handler => '', label_names => '{}', label_values => '{}', trace => '', root => 0, "
+    "in_reaction => false, family => ''"
+)
+"""The functions of a journal that hasn't been migrated require these, for the reserved fields of `OutboxRow`."""
 
 
 def insert(store: PostgresStore, connection: Any, entry: OutboxRow) -> int:
     """Insert an entry with psycopg, SQLAlchemy or Django, and return its ID."""
-    sql, parameters = _statement(store, entry)
+    is_migrated = True
+    if store.has_old_routines:
+        is_migrated = _select(connection, store.client.address.qualify(_HAS_CURRENT_FUNCTIONS), {})
+    sql, parameters = _statement(store, entry, is_migrated=is_migrated)
+    return int(_select(connection, sql, parameters))
+
+
+def _select(connection: Any, sql: str, parameters: dict[str, Any]) -> Any:
+    """Run a query in the connection's transaction, and return its only value."""
     if isinstance(connection, psycopg.Connection):
         _check("postgresql", _commits_at_once(connection), "Use `with connection.transaction():`")
         with psycopg.Cursor(connection, row_factory=scalar_row) as cursor:
-            return int(cursor.execute(sql, parameters, prepare=False).fetchall()[0])
+            return cursor.execute(sql, parameters, prepare=False).fetchall()[0]
     if is_instance(connection, "sqlalchemy.orm", "Session", "scoped_session"):
         connection = connection.connection()
     if is_instance(connection, "sqlalchemy", "Connection"):
         is_autocommit = getattr(connection.connection.dbapi_connection, "autocommit", False)
         _check(connection.dialect.name, is_autocommit, "Use an isolation level other than AUTOCOMMIT")
         statement = sys.modules["sqlalchemy"].text(sql % {name: f":{name}" for name in parameters})
-        return int(connection.scalar(statement, parameters))
+        return connection.scalar(statement, parameters)
     if django_connections.is_connection(connection):
         _check(connection.vendor, connection.get_autocommit(), "Use `with transaction.atomic():`")
         with connection.cursor() as cursor:
             cursor.execute(sql, parameters)
-            return int(cursor.fetchall()[0][0])
+            return cursor.fetchall()[0][0]
     raise TypeError(
         "connection must be a psycopg 3 Connection, a SQLAlchemy Connection or Session, or a Django connection, "
         f"not {type(connection).__name__}. For an async one, use AsyncJournal.enqueue"
@@ -57,7 +61,11 @@ async def insert_async(store: PostgresStore, connection: Any, entry: OutboxRow) 
     if isinstance(connection, psycopg.AsyncConnection):
         _check("postgresql", _commits_at_once(connection), "Use `async with connection.transaction():`")
         async with psycopg.AsyncCursor(connection, row_factory=scalar_row) as cursor:
-            await cursor.execute(*_statement(store, entry), prepare=False)
+            is_migrated = True
+            if store.has_old_routines:
+                await cursor.execute(store.client.address.qualify(_HAS_CURRENT_FUNCTIONS), prepare=False)
+                (is_migrated,) = await cursor.fetchall()
+            await cursor.execute(*_statement(store, entry, is_migrated=is_migrated), prepare=False)
             return int((await cursor.fetchall())[0])
     if is_instance(connection, "sqlalchemy.ext.asyncio", "AsyncSession", "async_scoped_session"):
         connection = await connection.connection()
@@ -69,9 +77,8 @@ async def insert_async(store: PostgresStore, connection: Any, entry: OutboxRow) 
     )
 
 
-def _statement(store: PostgresStore, entry: OutboxRow) -> tuple[str, dict[str, Any]]:
+def _statement(store: PostgresStore, entry: OutboxRow, *, is_migrated: bool) -> tuple[str, dict[str, Any]]:
     """Return the SQL and its parameters. A role with `enqueuer` access cannot name an actor."""
-    function = "enqueue_v6"
     parameters: dict[str, Any] = {
         "expected_id": store.journal_id,
         "stream": entry.stream.encode(),
@@ -79,15 +86,17 @@ def _statement(store: PostgresStore, entry: OutboxRow) -> tuple[str, dict[str, A
         "at": entry.at,
         "payload": entry.payload,
         "metadata": entry.metadata,
-        **_RESERVED_PARAMETERS,
     }
     if entry.actor:
-        function = "send_v6"
         parameters["actor"] = entry.actor.encode()
-        parameters["event"] = None
-        parameters["event_id"] = None
     arguments = ", ".join(f"{name} => %({name})s" for name in parameters)
-    return store.client.address.qualify(f"SELECT :schema.{function}({arguments})"), parameters
+    if is_migrated:
+        call = f"send_v11({arguments})" if entry.actor else f"enqueue_v11({arguments})"
+    elif entry.actor:
+        call = f"send_v6({arguments}, {_V6_ARGUMENTS}, event => NULL, event_id => NULL)"
+    else:
+        call = f"enqueue_v6({arguments}, {_V6_ARGUMENTS})"
+    return store.client.address.qualify(f"SELECT :schema.{call}"), parameters
 
 
 def _commits_at_once(connection: psycopg.BaseConnection[Any]) -> bool:

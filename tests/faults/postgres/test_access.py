@@ -18,7 +18,7 @@ from tests.support import postgres
 from tests.support.cli import fill, run
 from tests.support.outbox import call_function
 from tests.support.postgres import Cluster, connect, sql, with_schema
-from tests.support.releases import Fixture
+from tests.support.releases import FIRST_STABLE, RC7, Fixture
 
 pytestmark = pytest.mark.postgres
 
@@ -207,6 +207,50 @@ def test_dump_of_rc8_needs_a_migration_before_the_grants(cluster: Cluster, owner
         assert j.admin.status().restore_unconfirmed
 
 
+EARLIER_JOURNALS = pytest.mark.parametrize(
+    "earlier",
+    [
+        Fixture(RC7, "defaults", "postgres"),
+        Fixture("v1.0.0rc8", "giving_up", "postgres"),
+        Fixture(FIRST_STABLE, "dismissals", "postgres"),
+    ],
+    ids=lambda fixture: fixture.release,
+)
+GRANTS = """
+    SELECT grantee::regrole::text, is_grantable FROM pg_proc, aclexplode(proacl) WHERE oid = %s::text::regproc
+"""
+
+
+@EARLIER_JOURNALS
+def test_each_role_keeps_its_access_through_a_migration(
+    cluster: Cluster, owner: str, tmp_path: Path, earlier: Fixture
+) -> None:
+    from psycopg.errors import InsufficientPrivilege
+
+    reader, enqueuer, sender, writer = add_roles(cluster, *ACCESS_LEVELS)
+    earlier.load(owner, tmp_path)
+    grant_each_level(owner)
+    sql(owner, "GRANT EXECUTE ON FUNCTION send_v6 TO sender WITH GRANT OPTION")
+    sql(owner, "ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO reader, enqueuer")
+    before = {name: set(sql(owner, GRANTS, f"{name}_v6")) for name in ("enqueue", "send")}
+
+    assert run("store", "migrate", owner).exit_code == 0
+
+    assert {name: set(sql(owner, GRANTS, f"{name}_v11")) for name in before} == before
+    with pytest.raises(PermissionError, match="grant_access"):
+        journal.open(reader)
+    with journal.open(writer) as j:
+        for url, actor in ((reader, ""), (reader, "admin"), (enqueuer, "admin")):
+            with pytest.raises(InsufficientPrivilege), connect(url) as connection:
+                j.enqueue(connection, "payouts", 1, op_id="forged", actor=actor)
+        for url, op_id, actor in ((enqueuer, "1", ""), (sender, "2", "ann"), (writer, "3", "bob")):
+            with connect(url) as connection:
+                j.enqueue(connection, "payouts", 1, op_id=op_id, actor=actor)
+        j.drain()
+    with journal.open(reader, readonly=True) as j:
+        assert [event.actor for event in j.read("payouts")] == ["", "ann", "bob"]
+
+
 def test_only_the_owner_can_grant_access(cluster: Cluster, owner: str) -> None:
     from psycopg.errors import InsufficientPrivilege
 
@@ -260,11 +304,9 @@ def test_only_a_sender_can_name_an_actor(new_cluster: Any) -> None:
             j.enqueue(connection, "s", 1, op_id="1", actor="ann")
         for forged in ({"actor": b"ann"}, {"event": b"approval"}, {"reason": b"trust me"}):
             with pytest.raises(UndefinedFunction), connect(enqueuer) as connection:
-                call_function(connection, "enqueue_v6", j.journal_id, **forged)
-        excessive: dict[str, Any] = {"payload": bytes(1 << 25), "label_names": [b"a"] * 9, "label_values": [b"a"] * 9}
-        for name, value in excessive.items():
-            with pytest.raises(Error, match=r"the entry (is|has) too"), connect(enqueuer) as connection:
-                call_function(connection, "enqueue_v6", j.journal_id, **{name: value})
+                call_function(connection, "enqueue_v11", j.journal_id, **forged)
+        with pytest.raises(Error, match="the entry is too large"), connect(enqueuer) as connection:
+            call_function(connection, "enqueue_v11", j.journal_id, payload=bytes(1 << 25))
 
         with connect(grant("sender")) as connection:
             j.enqueue(connection, "s", 1, op_id="1", actor="ann")

@@ -34,7 +34,9 @@ def enqueue_in_python(url: str, event: Any) -> None:
 
 def enqueue_in_sql(url: str, event: Any) -> None:
     with journal.open(url, readonly=True) as client, connect(url) as connection:
-        call_function(connection, "enqueue_v6", client.journal_id, stream=b"user-1", payload=msgspec.json.encode(event))
+        call_function(
+            connection, "enqueue_v11", client.journal_id, stream=b"user-1", payload=msgspec.json.encode(event)
+        )
 
 
 @pytest.mark.parametrize("enqueue", [enqueue_in_python, enqueue_in_sql])

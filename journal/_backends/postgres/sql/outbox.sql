@@ -7,28 +7,17 @@ RETURN coalesce(E'\\xdb'::bytea || int4send(length(utf8)) || utf8, E'\\xc0');
 --
 -- The caller is not trusted. It supplies values and not a row, so it cannot add a field or set one that has no parameter.
 -- The handle that drains the entry checks the values. Text is passed as UTF-8, because it may contain NUL.
--- Only expected_id, stream, op_id, at, payload, metadata and actor are in use. The other parameters are reserved.
-CREATE OR REPLACE FUNCTION :schema.send_v6(
-    expected_id text, stream bytea, op_id bytea, at bigint, payload bytea, not_before bigint, handler bytea,
-    label_names bytea[], label_values bytea[], trace bytea, root bigint, metadata bytea, in_reaction boolean,
-    family bytea, actor bytea, event bytea, event_id bytea
+CREATE OR REPLACE FUNCTION :schema.send_v11(
+    expected_id text, stream bytea, op_id bytea, at bigint, payload bytea, metadata bytea, actor bytea
 ) RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     id bigint := nextval(':schema.outbox_ids');
-    labels bytea;
     fields bytea[];
     entry bytea;
 BEGIN
     IF NOT EXISTS (SELECT FROM :schema.header WHERE journal_id = expected_id AND transfer_id IS NULL) THEN
         RAISE 'this database does not hold journal %; use a connection to the database of the journal', expected_id;
     END IF;
-    IF greatest(cardinality(label_names), cardinality(label_values)) > 8 THEN  -- LABELS_MAX
-        RAISE 'the entry has too many labels; enqueue only through this library';
-    END IF;
-    SELECT :schema.pack_list(
-        count(*)::integer,
-        string_agg(E'\\x92'::bytea || :schema.pack_text(name) || :schema.pack_text(value), ''::bytea ORDER BY number))
-    INTO labels FROM unnest(label_names, label_values) WITH ORDINALITY AS label (name, value, number);
 
     fields := ARRAY[
         :schema.pack_text(stream),
@@ -37,16 +26,17 @@ BEGIN
         :schema.pack(at),
         :schema.pack(payload),
         E'\\xc0'::bytea,  -- no reason
-        :schema.pack(not_before),
-        :schema.pack_text(handler),
-        labels,
-        :schema.pack_text(event),
-        :schema.pack_text(event_id),
-        :schema.pack_text(trace),
-        :schema.pack(root),
+        -- All other fields but the metadata are reserved, and get their defaults.
+        :schema.pack(0::bigint),
+        :schema.pack_text(''::bytea),
+        :schema.pack_list(0, ''::bytea),
+        E'\\xc0'::bytea,
+        E'\\xc0'::bytea,
+        :schema.pack_text(''::bytea),
+        :schema.pack(0::bigint),
         :schema.pack(metadata),
-        CASE WHEN in_reaction THEN E'\\xc3'::bytea ELSE E'\\xc2'::bytea END,
-        :schema.pack_text(family)];
+        E'\\xc2'::bytea,  -- false
+        :schema.pack_text(''::bytea)];
     SELECT :schema.pack_list(cardinality(fields), string_agg(field, ''::bytea ORDER BY number))
     INTO entry FROM unnest(fields) WITH ORDINALITY AS packed (field, number);
     IF length(entry) > 17 * 1024 * 1024 THEN  -- VALUE_BYTES_MAX, and room for the other fields
@@ -56,16 +46,12 @@ BEGIN
     RETURN id;
 END $$;
 
--- Act like send_v6, without its last three parameters, so that the caller cannot name an actor.
-CREATE OR REPLACE FUNCTION :schema.enqueue_v6(
-    expected_id text, stream bytea, op_id bytea, at bigint, payload bytea, not_before bigint, handler bytea,
-    label_names bytea[], label_values bytea[], trace bytea, root bigint, metadata bytea, in_reaction boolean,
-    family bytea
+-- Act like send_v11, but don't let the caller name an actor.
+CREATE OR REPLACE FUNCTION :schema.enqueue_v11(
+    expected_id text, stream bytea, op_id bytea, at bigint, payload bytea, metadata bytea
 ) RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RETURN :schema.send_v6(
-        expected_id, stream, op_id, at, payload, not_before, handler, label_names, label_values, trace, root, metadata,
-        in_reaction, family, actor => ''::bytea, event => NULL::bytea, event_id => NULL::bytea);
+    RETURN :schema.send_v11(expected_id, stream, op_id, at, payload, metadata, actor => ''::bytea);
 END $$;
 
 -- Split an entry into its fields. Return null if the view could not show them, because any enqueuer can insert one.

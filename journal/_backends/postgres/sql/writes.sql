@@ -5,7 +5,7 @@
 -- write, so that a few statements handle all writes. The value "statuses" has one letter for each write:
 --
 --   a  applied
---   c  conflict: a guard does not match, or the write's basis is no longer in the log
+--   c  conflict: a guard does not match
 --   r  retry: the client must decide again
 --   e  ended: the owner was retired, and may start no new work
 
@@ -36,7 +36,7 @@ CREATE TYPE :schema.stage AS (
     tagged_count integer  -- null instead of 0
 );
 
--- The states of the log that the unconfirmed reads behind some writes saw.
+-- The type of a reserved field of batch.
 CREATE TYPE :schema.basis AS (writes integer[], heads bigint[], digests bytea[]);
 
 -- A query that a decision relied on, and the SHA-256 hash of its result.
@@ -48,14 +48,14 @@ CREATE TYPE :schema.wanted_range AS (write integer, low bytea, high bytea);
 -- The rewrites of a batch's last write: the records to replace, those to delete, and the index rows to put.
 CREATE TYPE :schema.rewrites AS (records :schema.log[], removed bigint[], rows :schema.map[]);
 
--- The fields from bases to reserve_for are null if they are empty.
+-- The fields from reads to reserve_for are null if they are empty.
 CREATE TYPE :schema.batch AS (
     owner bigint,
     number bigint,
     write_count integer,
     stages :schema.stage[],
     new_work integer[],  -- the writes that a retired owner may not make
-    bases :schema.basis[],
+    bases :schema.basis[],  -- reserved and always null, because clients of all releases send the fields by position
     reads :schema.read[],
     rewrites :schema.rewrites,
     wanted :schema.wanted_range[],
@@ -94,22 +94,14 @@ BEGIN
         FROM (SELECT unnest(keys), unnest(guards)) AS given (wanted, guard));
 END $$;
 
--- Reject the writes that have a read whose result has changed, or a basis that is no longer in the log.
+-- Reject the writes that have a read whose result has changed.
 CREATE FUNCTION :schema.check_reads(b :schema.batch, statuses bytea) RETURNS bytea LANGUAGE plpgsql STABLE AS $$
 DECLARE
     read :schema.read;
-    basis :schema.basis;
 BEGIN
-    FOREACH read IN ARRAY coalesce(b.reads, '{}') LOOP
+    FOREACH read IN ARRAY b.reads LOOP
         IF sha256(:schema.run_query(read.query)) <> read.digest THEN
             statuses := :schema.reject(statuses, 'r'::text, ARRAY[read.write]);
-        END IF;
-    END LOOP;
-    FOREACH basis IN ARRAY coalesce(b.bases, '{}') LOOP
-        IF basis.digests <> ARRAY(
-            SELECT (SELECT digest FROM :schema.log WHERE position = head) FROM unnest(basis.heads) AS head)
-        THEN
-            statuses := :schema.reject(statuses, 'c'::text, basis.writes);
         END IF;
     END LOOP;
     RETURN statuses;
@@ -175,7 +167,7 @@ BEGIN
     THEN
         RETURN NULL;
     END IF;
-    IF b.reads IS NOT NULL OR b.bases IS NOT NULL THEN
+    IF b.reads IS NOT NULL THEN
         statuses := :schema.check_reads(b, statuses);
     END IF;
     FOREACH s IN ARRAY b.stages LOOP
@@ -354,7 +346,7 @@ BEGIN
         statuses := :schema.reject(statuses, 'e'::text, b.new_work);
     END IF;
     -- The client ensures that no decision has read a row that an earlier write of the batch changes.
-    IF b.reads IS NOT NULL OR b.bases IS NOT NULL THEN
+    IF b.reads IS NOT NULL THEN
         statuses := :schema.check_reads(b, statuses);
     END IF;
 

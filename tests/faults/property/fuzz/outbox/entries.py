@@ -33,7 +33,7 @@ _HOSTILE: dict[str, list[Any]] = {
         *(b"{}", b"[]", b'{"a":1}', b'{"a":"b"}\n', b'{"a":"1","a":"2"}', b'{"$imported":"1"}', b'{"a":"\xff"}'),
         *(b'{"a":"\\u0000"}', b'{"traceparent":"\\n"}', b'{"a":"%b"}' % (b"x" * 16_384), b"[" * 100_000),
     ],
-    # The library leaves the other fields empty, but a role can still fill them.
+    # The other fields are reserved, but a role could fill them through the functions of earlier releases.
     "not_before": _NUMBERS,
     "handler": _NAMES,
     "labels": [
@@ -51,6 +51,7 @@ _HOSTILE: dict[str, list[Any]] = {
     "in_reaction": [True],
     "family": ["0" * 32, "0" * 32 + "\n", *_TEXTS],
 }
+_PARAMETERS = {"stream", "op_id", "actor", "at", "payload", "metadata"}
 _WRONG_TYPES = [None, True, 1.5, 2**64 - 1, "text", b"\xff", [], [[1]], {"a": 1}]
 _UNKNOWN_FIELDS = [b"\xc0", b"\x91" * 1000 + b"\xc0", b"\x81\x01" * 1000 + b"\xc0", b"\xdd\xff\xff\xff\xff", b"\xc1"]
 _REASONS = ["", "FORGED", "the entry is malformed: FORGED", "FORGED" * 1000]
@@ -76,8 +77,8 @@ def insert_hostile(connection: Any, journal_id: str, random: Random, valid: dict
         fields["payload"] = _damaged(random, fields["payload"])
     if random.random() < 0.0005:
         fields["payload"] = b'"%b"' % (b"x" * (VALUE_BYTES_MAX - random.choice([1, 2])))
-    has_too_many_labels = len(fields.get("labels", ())) > 8  # The function would raise.
-    if has_too_many_labels or random.random() < 0.5:
+    has_reserved_fields = not fields.keys() <= _PARAMETERS
+    if has_reserved_fields or random.random() < 0.2:
         insert_stored(connection, _raw_row(random, fields))
         return
     arguments = _arguments(fields)
@@ -93,18 +94,12 @@ def insert_valid(connection: Any, journal_id: str, fields: dict[str, Any]) -> in
 
 
 def _call(connection: Any, journal_id: str, arguments: dict[str, Any]) -> int:
-    function = "send_v6" if arguments.keys() & {"actor", "event", "event_id"} else "enqueue_v6"
+    function = "send_v11" if "actor" in arguments else "enqueue_v11"
     return call_function(connection, function, journal_id, **arguments)
 
 
 def _arguments(fields: dict[str, Any]) -> dict[str, Any]:
-    arguments: dict[str, Any] = {
-        name: value.encode() if isinstance(value, str) else value for name, value in fields.items()
-    }
-    labels = arguments.pop("labels", ())
-    arguments["label_names"] = [name.encode() for name, _ in labels]
-    arguments["label_values"] = [value.encode() for _, value in labels]
-    return arguments
+    return {name: value.encode() if isinstance(value, str) else value for name, value in fields.items()}
 
 
 def _raw_row(random: Random, fields: dict[str, Any]) -> bytes:
