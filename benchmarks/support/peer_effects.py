@@ -32,9 +32,9 @@ class Effects(Follower[UUID]):
     def policy(self, domain_event: Any, processing_event: ProcessingEvent[UUID]) -> None:
         """Commit the intent, and run the effect. The library commits its outcome with the tracking record."""
         # This raises IntegrityError if an earlier attempt was interrupted, so no read is needed.
-        self.save(_intent(domain_event))
+        self.save(intent_for(domain_event))
         result = self.send(domain_event.data)
-        processing_event.collect_events(_outcome(domain_event, result))
+        processing_event.collect_events(outcome_for(domain_event, result))
 
 
 class EffectsWithSharedCommits(Effects):
@@ -49,27 +49,29 @@ class EffectsWithSharedCommits(Effects):
         jobs: list[Any] = super().convert_notifications(leader_name, notifications)
         self._unsent = deque(event for event, _ in jobs)
         if self._unsent:
-            self.save(_intent(self._unsent[0]))
+            self.save(intent_for(self._unsent[0]))
         return jobs
 
     def policy(self, domain_event: Any, processing_event: ProcessingEvent[UUID]) -> None:
         """Run the effect. The library commits its outcome and the next intent with the tracking record."""
         result = self.send(domain_event.data)
         self._unsent.popleft()
-        processing_event.collect_events(_outcome(domain_event, result))
+        processing_event.collect_events(outcome_for(domain_event, result))
         if self._unsent:
-            processing_event.collect_events(_intent(self._unsent[0]))
+            processing_event.collect_events(intent_for(self._unsent[0]))
 
 
 def _key(event: Any) -> UUID:
     return uuid5(event.originator_id, f"send-{event.originator_version}")
 
 
-def _intent(event: Any) -> DomainEvent:
+def intent_for(event: Any) -> DomainEvent:
+    """Return the record that the effect of an event is about to run."""
     return _Intended(originator_id=_key(event), originator_version=1, timestamp=datetime.now(UTC))
 
 
-def _outcome(event: Any, result: object) -> DomainEvent:
+def outcome_for(event: Any, result: object) -> DomainEvent:
+    """Return the record that the effect of an event has run."""
     return _Performed(originator_id=_key(event), originator_version=2, timestamp=datetime.now(UTC), result=result)
 
 

@@ -10,12 +10,12 @@ import tempfile
 import time
 from collections import deque
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from multiprocessing import get_context
 from pathlib import Path
 from statistics import median
 
-from benchmarks.support import measure
+from benchmarks.support import measure, slow_disk
 from tests.support import postgres
 from tests.support.threads import wait_until
 
@@ -45,6 +45,21 @@ def primary(directory: Path) -> Iterator[postgres.Cluster]:
         yield cluster
     finally:
         cluster.stop()
+
+
+@contextmanager
+def primary_with_slow_flushes(directory: Path, milliseconds: int) -> Iterator[postgres.Cluster]:
+    """Run a cluster whose flushes take longer. Another cluster may already be running in the directory."""
+    own_directory = directory / "slow"
+    own_directory.mkdir()
+    if postgres.unprivileged():
+        shutil.chown(directory, "nobody")
+    with ExitStack() as stack:
+        with slow_disk.for_new_processes(own_directory, milliseconds):
+            cluster = stack.enter_context(primary(own_directory))
+        if commit_seconds(cluster.url) < milliseconds / 1000:
+            raise RuntimeError(f"a commit took less than {milliseconds} ms, so the server's flushes are not delayed")
+        yield cluster
 
 
 @contextmanager
@@ -103,13 +118,23 @@ def _set_synchronous_standbys(cluster: postgres.Cluster, names: str) -> None:
 
 def round_trip_time(url: str) -> str:
     """Return a sentence with the median time of an empty query."""
+    return f"One round trip took {_statement_seconds(url, 'SELECT') * 1000:.1f} ms."
+
+
+def commit_seconds(url: str) -> float:
+    """Return the median time to insert and commit a row, which takes one round trip and one flush."""
+    postgres.sql(url, "CREATE TABLE IF NOT EXISTS public.commits ()")
+    return _statement_seconds(url, "INSERT INTO public.commits DEFAULT VALUES")
+
+
+def _statement_seconds(url: str, statement: str) -> float:
     times = []
     with postgres.connect(url, autocommit=True) as connection:
         for _ in range(50):
             started = time.perf_counter()
-            connection.execute("SELECT")
+            connection.execute(statement)
             times.append(time.perf_counter() - started)
-    return f"One round trip took {median(times) * 1000:.1f} ms."
+    return median(times)
 
 
 def _relay(listener: socket.socket, port: int, delay_seconds: float) -> None:

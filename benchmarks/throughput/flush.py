@@ -1,9 +1,6 @@
 """Appends on a slow disk: the journal on LMDB and `eventsourcing` on SQLite, with a delay added to every flush."""
 
 import ctypes
-import os
-import shutil
-import subprocess
 import tempfile
 from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
@@ -12,16 +9,14 @@ from functools import partial
 from pathlib import Path
 from statistics import median
 from typing import NamedTuple
-from unittest import mock
 
-from benchmarks.support import measure, versions, workloads
+from benchmarks.support import measure, slow_disk, versions, workloads
 from benchmarks.support.systems import open_store
 
 DELAY_MS = 5
 CASES = {"append": ("One caller", 1), "threads": (f"{workloads.THREADS} threads", workloads.THREADS)}
 """The label and the number of callers of each case."""
 SYSTEMS = ("journal", "eventsourcing")
-_SOURCE = Path(__file__).with_name("slow_flush.c")
 
 
 class Result(NamedTuple):
@@ -36,8 +31,7 @@ def run(options: measure.Options) -> None:
     cases = [case for name, case in CASES.items() if options.selects(name)]
     if not cases or not measure.installed_version("eventsourcing"):
         return
-    if not shutil.which("cc"):
-        print("\nSkipped the slow disk. To include it, install a C compiler, for example with `apt install gcc`.")
+    if not slow_disk.has_compiler():
         return
 
     seconds = 0.05 if options.quick else 1.0
@@ -65,11 +59,8 @@ def run(options: measure.Options) -> None:
 
 @contextmanager
 def _process_with_slow_flushes(directory: Path) -> Iterator[ProcessPoolExecutor]:
-    library = directory.resolve() / "slow_flush.so"
-    delay = f"-DDELAY_MICROSECONDS={DELAY_MS * 1000}"
-    subprocess.run(["cc", "-shared", "-fPIC", "-O2", delay, "-o", library, _SOURCE, "-ldl"], check=True)
     with versions.new_process(measure.CHECKOUT) as process:
-        with mock.patch.dict(os.environ, LD_PRELOAD=str(library)):
+        with slow_disk.for_new_processes(directory, DELAY_MS):
             process.submit(_count_flushes).result()  # The first call starts the process.
         yield process
 

@@ -91,14 +91,31 @@ def test_default_suite_compares_with_eventsourcing_if_it_is_installed(tmp_path: 
 @pytest.mark.usefixtures("postgres_server")
 def test_requests_part_compares_a_whole_request_with_both_peers() -> None:
     command = [sys.executable, "-m", "benchmarks", "latency.requests", "--quick", "--only", "single"]
+    everywhere = {"journal", "eventsourcing", "eventsourcing with intents"}
 
     output = subprocess.check_output(command, cwd=ROOT, text=True)
 
     assert compared_rows(output, "One at a time", "LMDB") == {"journal"}
-    assert compared_rows(output, "One at a time", "PostgreSQL") == {"journal", "dbos", "eventsourcing"}
-    assert compared_rows(output, "One at a time", "+2 ms") == {"journal", "dbos", "eventsourcing"}
-    assert compared_rows(output, "One at a time", "two processes") == {"journal", "eventsourcing"}
+    for store in ("PostgreSQL |", "+2 ms |", "realistic |"):
+        assert compared_rows(output, "One at a time", store) == everywhere | {"dbos"}
+    for store in ("PostgreSQL, two processes", "realistic, two processes"):
+        assert compared_rows(output, "One at a time", store) == everywhere | {"dbos with a queue"}
     assert compared_rows(output, "A lone request", "At least 2: ") == {"PostgreSQL"}
+    for expectation in ("At least 3: ", "At least 1: "):
+        assert compared_rows(output, "With a realistic disk", expectation) == {"One at a time"}
+    _, realistic_commit_ms = re.findall(r"One commit took ([\d.]+) ms", output)
+    assert float(realistic_commit_ms) >= 3  # A slow machine can only add to the two delays.
+
+
+@pytest.mark.slow(nightly=True)
+@pytest.mark.usefixtures("postgres_server")
+def test_requests_part_compares_cpu_time_with_a_baseline() -> None:
+    command = [sys.executable, "-m", "benchmarks", "latency.requests", "--quick", "--only", "cpu", "--baseline", "."]
+
+    output = subprocess.check_output(command, cwd=ROOT, text=True)
+
+    targets = re.findall(r"\| One at a time \| (.+?) \|.*At most ([\d.]+): ", output)
+    assert targets == [("PostgreSQL", "1"), ("PostgreSQL, two processes", "0.92")]
 
 
 @pytest.mark.slow(nightly=True)

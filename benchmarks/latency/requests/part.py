@@ -1,20 +1,23 @@
 """Compare whole requests with DBOS, `eventsourcing` and an earlier version, and print the tables."""
 
 from collections.abc import Iterator
-from concurrent.futures import ProcessPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
-from pathlib import Path
 from statistics import median
-from typing import NamedTuple
 
-import psutil
-
-from benchmarks.latency.requests import apart, load
+from benchmarks.latency.requests import apart, cpu, load, systems
 from benchmarks.latency.requests.load import Case, Result
-from benchmarks.support import measure, servers, versions
-from benchmarks.support.measure import CHECKOUT
-from tests.support.postgres import Cluster
+from benchmarks.latency.requests.systems import (
+    DBOS_QUEUE,
+    EQUAL_PEER,
+    IN_ONE_PROCESS,
+    PEERS,
+    REALISTIC,
+    REALISTIC_TWO_PROCESSES,
+    TWO_PROCESSES,
+    Runner,
+    System,
+)
+from benchmarks.support import measure
 
 CASES = {
     "single": Case("One at a time", 40, waits=True),
@@ -26,41 +29,17 @@ CASES = {
 APART = CASES["fixed"]._replace(requests=40)
 """The load of the case `apart`, whose consumer and read model are in another process than its commands."""
 VARIED_CASES = ("single", "flat")
-"""The cases that also run with longer round trips, and with the commands in a second process."""
-TWO_PROCESSES = "PostgreSQL, two processes"
+"""The cases that also run with longer round trips, with slower flushes, and with the commands in a second process."""
+CPU_CASES = (CASES["single"]._replace(requests=100), CASES["flat"])
+"""The loads of the case `cpu`."""
+CPU_ROUNDS_FACTOR = 3
+"""The case `cpu` looks for a difference of a few percent, so it runs this many times as many rounds."""
+CPU_RATIOS_MAX = {"PostgreSQL": 1, TWO_PROCESSES: 0.92}
 DBOS_RATE_RATIO_MIN = 2
-PEERS = ("dbos", "eventsourcing")
+REALISTIC_RATE_RATIOS_MIN = {"dbos": 3, DBOS_QUEUE: 3, EQUAL_PEER: 1}
 _ENDS = ("Until the effect starts", "Until the row")
 """The label of each field of `apart.Latencies`."""
 _BASELINE_COLUMNS = ("Case", "Store", "Baseline", "Now", measure.RATIO_COLUMN)
-
-
-class System(NamedTuple):
-    """`journal`, `baseline` or a peer, on one store. The name of the store includes the variant, if there is one."""
-
-    name: str
-    store: str
-
-
-class Runner(NamedTuple):
-    """The process of a system, the checkout from which it imports the journal, and the place of its databases."""
-
-    process: ProcessPoolExecutor
-    checkout: Path
-    place: Cluster | Path
-    relay_url: str = ""
-    """The address that reaches the server with longer round trips, if the system should use one."""
-
-    @contextmanager
-    def new_location(self) -> Iterator[str]:
-        """Provide an empty directory or database."""
-        with servers.new_location(self.place) as location:
-            if self.relay_url:
-                database = location.rpartition("/")[2]
-                yield self.relay_url.removesuffix("postgres") + database
-            else:
-                yield location
-
 
 Results = dict[System, list[Result]]
 """The rounds of one case."""
@@ -69,52 +48,16 @@ Results = dict[System, list[Result]]
 def run(options: measure.Options) -> None:
     """Measure the cases whose names match `--only`."""
     cases = {name: case for name, case in CASES.items() if options.selects(name)}
-    if not cases and not options.selects("apart"):
+    compares_cpu = options.baseline and options.selects("cpu")
+    if not (cases or compares_cpu or options.selects("apart")):
         return
-    with _started(options) as runners:
+    with systems.started(options) as runners:
         if cases:
             _together(options, runners, cases)
         if options.selects("apart"):
             _apart(options, runners)
-
-
-@contextmanager
-def _started(options: measure.Options) -> Iterator[dict[System, Runner]]:
-    checkouts = {"journal": CHECKOUT}
-    if options.baseline:
-        checkouts["baseline"] = options.baseline.resolve()
-
-    with ExitStack() as stack:
-        runners = {}
-        for name, checkout in checkouts.items():
-            process = stack.enter_context(versions.new_process(checkout))
-            runners[System(name, "LMDB")] = Runner(process, checkout, options.disk)
-        facts = [measure.flush_time(options.disk)]
-
-        if servers.has_postgres() and measure.installed_version("psycopg-pool"):
-            cluster = stack.enter_context(servers.primary(options.disk))
-            facts.append(servers.round_trip_time(cluster.url))
-            for peer in PEERS:
-                if version := measure.installed_version(peer):
-                    checkouts[peer] = CHECKOUT
-                    facts.append(f"The version of {peer} is {version}.")
-            direct = {}
-            for name, checkout in checkouts.items():
-                process = stack.enter_context(versions.new_process(checkout))
-                direct[name] = Runner(process, checkout, cluster)
-                runners[System(name, "PostgreSQL")] = direct[name]
-
-            for milliseconds in filter(None, options.round_trips_ms):
-                url = stack.enter_context(servers.distant(cluster, milliseconds))
-                facts.append(f"With {milliseconds:g} ms added: {servers.round_trip_time(url)}")
-                for name, runner in direct.items():
-                    runners[System(name, f"PostgreSQL, +{milliseconds:g} ms")] = runner._replace(relay_url=url)
-            for name, runner in direct.items():
-                if name != "dbos":  # Its caller does all the work, so there is nothing to leave to another process.
-                    runners[System(name, TWO_PROCESSES)] = runner
-
-        print("\nEach request runs a command, performs its effect and adds a row to a read model.", *facts)
-        yield runners
+        if compares_cpu:
+            _compare_cpu(options, runners)
 
 
 def _is_variant(system: System) -> bool:
@@ -135,10 +78,11 @@ def _together(options: measure.Options, runners: dict[System, Runner], cases: di
 
     results: dict[Case, Results] = {}
     for case in cases.values():
-        systems = [system for system in rounds if case in rounds[system][0]]
-        results[case] = {system: [each[case] for each in rounds[system]] for system in systems}
+        measured = [system for system in rounds if case in rounds[system][0]]
+        results[case] = {system: [each[case] for each in rounds[system]] for system in measured}
         _print_case(case, results[case])
     _print_peers(results)
+    _print_realistic(results)
     if "single" in cases:
         _print_targets(results[cases["single"]])
     if options.baseline:
@@ -147,23 +91,41 @@ def _together(options: measure.Options, runners: dict[System, Runner], cases: di
 
 def _run_round(system: System, runner: Runner, cases: list[Case]) -> dict[Case, Result]:
     measure.progress(f"request: {system.name} on {system.store}")
-    library = system.name if system.name in PEERS else "journal"
-    server_cpu = partial(_server_cpu_seconds, runner.place)
-    remote_checkout = runner.checkout if system.store == TWO_PROCESSES else None
+    library = PEERS.get(system.name, "journal")
+    server_cpu = partial(cpu.server_seconds, runner.place)
+    remote_checkout = runner.checkout if system.store in IN_ONE_PROCESS else None
     with runner.new_location() as location:
         return runner.process.submit(load.run_round, library, location, cases, server_cpu, remote_checkout).result()
 
 
-def _server_cpu_seconds(place: Cluster | Path) -> float:
-    """Return the CPU time of all processes of a server so far, including those that have ended."""
-    if isinstance(place, Path):
-        return 0
-    server = psutil.Process(int((place.directory / "postmaster.pid").read_text().split()[0]))
-    total = 0.0
-    for process in server.children():
-        with suppress(psutil.NoSuchProcess):
-            total += sum(process.cpu_times()[:2])
-    return float(total + sum(server.cpu_times()[:4]))
+def _compare_cpu(options: measure.Options, runners: dict[System, Runner]) -> None:
+    """Compare the CPU time of a request on PostgreSQL with the baseline's, while no other system takes a turn."""
+    cases = [case._replace(requests=load.THREADS) if options.quick else case for case in CPU_CASES]
+    round_count = options.rounds * CPU_ROUNDS_FACTOR
+    rows = []
+    for store, ratio_max in CPU_RATIOS_MAX.items():
+        pair = (System("baseline", store), System("journal", store))
+        if pair[0] not in runners:  # PostgreSQL isn't installed.
+            return
+        calls = {system: partial(_run_round, system, runners[system], cases) for system in pair}
+        rounds = measure.in_rounds(calls, round_count)
+        for case in cases:
+            before, now = ([_cpu_milliseconds(each[case]) for each in rounds[system]] for system in pair)
+            target = ""
+            if case.waits:
+                is_met = median(measure.ratios(now, before)) <= ratio_max
+                target = measure.verdict(f"At most {ratio_max}", is_met=is_met)
+            rows.append([case.name, store, *measure.growth(before, now), target])
+    measure.print_table(
+        f"CPU time per request in ms, client and server together, in {round_count} interleaved rounds. "
+        "Lower is better.",
+        [*_BASELINE_COLUMNS, "Target"],
+        rows,
+    )
+
+
+def _cpu_milliseconds(result: Result) -> float:
+    return 1000 * (result.client_cpu + result.server_cpu)
 
 
 def _apart(options: measure.Options, runners: dict[System, Runner]) -> None:
@@ -231,24 +193,41 @@ def _print_case(case: Case, results: Results) -> None:
 def _pairs(results: Results, peer: str) -> Iterator[tuple[str, list[Result], list[Result]]]:
     """Yield each store on which a peer can be compared, with the journal's rounds and the peer's."""
     for (name, store), ours in results.items():
-        stays_in_one_process = peer == "dbos" and store == TWO_PROCESSES
-        other = System(peer, "PostgreSQL" if stays_in_one_process else store)
+        # Without a queue, DBOS does all the work in its caller.
+        other = System(peer, IN_ONE_PROCESS.get(store, store) if peer == "dbos" else store)
         if name == "journal" and other in results:
             yield store, ours, results[other]
 
 
 def _print_peers(results: dict[Case, Results]) -> None:
     rows = []
-    for case, systems in results.items():
+    for case, by_system in results.items():
         if case.interval_seconds:
             continue
         for peer in PEERS:
-            for store, ours, theirs in _pairs(systems, peer):
+            for store, ours, theirs in _pairs(by_system, peer):
                 rows.append([case.name, store, peer, *measure.compare(_rates(ours), _rates(theirs))])
     if rows:
         header = ["Case", "Store", "Compared with", "journal", "Other library", measure.RATIO_COLUMN]
-        caption = "Throughput on PostgreSQL in requests per second. Higher is better. DBOS always runs in one process."
+        caption = (
+            "Throughput on PostgreSQL in requests per second. Higher is better. "
+            "Without a queue, DBOS always runs in one process."
+        )
         measure.print_table(caption, header, rows)
+
+
+def _print_realistic(results: dict[Case, Results]) -> None:
+    rows = []
+    for case, by_system in results.items():
+        for peer, ratio_min in REALISTIC_RATE_RATIOS_MIN.items():
+            for store, ours, theirs in _pairs(by_system, peer):
+                if store in {REALISTIC, REALISTIC_TWO_PROCESSES}:
+                    ratios = measure.ratios(_rates(ours), _rates(theirs))
+                    verdict = measure.verdict(f"At least {ratio_min}", is_met=median(ratios) >= ratio_min)
+                    rows.append([case.name, store, peer, measure.spread(ratios, ".2f"), verdict])
+    if rows:
+        caption = "With a realistic disk and network: the journal's throughput divided by that of the other library."
+        measure.print_table(caption, ["Case", "Store", "Compared with", measure.RATIO_COLUMN, "Expectation"], rows)
 
 
 def _median_latencies(rounds: list[Result]) -> list[float]:
@@ -286,11 +265,11 @@ def _against_baseline(before: list[float], now: list[float]) -> list[str]:
 
 def _print_baseline(results: dict[Case, Results]) -> None:
     rows = []
-    for case, systems in results.items():
-        for system, rounds in systems.items():
+    for case, by_system in results.items():
+        for system, rounds in by_system.items():
             if system.name == "baseline":
                 before = _milliseconds(case, rounds)
-                now = _milliseconds(case, systems[System("journal", system.store)])
+                now = _milliseconds(case, by_system[System("journal", system.store)])
                 rows.append([case.name, system.store, *_against_baseline(before, now)])
     measure.print_table(
         "Milliseconds of elapsed time per request, or of median latency if the rate is fixed. Lower is better.",

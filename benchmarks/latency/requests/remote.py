@@ -11,8 +11,7 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import NamedTuple
 
-import psutil
-
+from benchmarks.latency.requests import cpu
 from benchmarks.support import versions
 
 _WAIT_SECONDS_MAX = 60
@@ -44,10 +43,10 @@ def commands(checkout: Path, library: str, location: str, callers: int) -> Itera
             idle.put(pipe)
 
     with versions.new_process(checkout) as pool:
-        process = psutil.Process(pool.submit(os.getpid).result())
+        pid = pool.submit(os.getpid).result()
         serving = pool.submit(_serve, library, location, [far for _, far in pipes])
         try:
-            yield Commands(book, lambda: sum(process.cpu_times()[:2]))
+            yield Commands(book, lambda: cpu.process_seconds(pid))
         finally:
             for near, _ in pipes:
                 near.send(None)

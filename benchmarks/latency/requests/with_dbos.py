@@ -1,4 +1,4 @@
-"""The request as a DBOS workflow of one transaction and one step. It runs in the caller, so no queue latencies it."""
+"""The request as a DBOS workflow of one transaction and one step. It runs in the caller, without a queue."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -25,7 +25,7 @@ def service(location: str, observer: load.Observer) -> Iterator[Callable[[int], 
     def mail(number: int) -> None:
         observer.mail(number)
 
-    @DBOS.workflow()
+    @DBOS.workflow(name="booking")
     def booking(number: int) -> None:
         store(number)
         observer.note_row(number)

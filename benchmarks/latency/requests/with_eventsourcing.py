@@ -1,7 +1,7 @@
 """The request as an aggregate of `eventsourcing`, with one projection for the effect and one for the row."""
 
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import closing, contextmanager
 from typing import Any
 from uuid import NAMESPACE_URL, UUID, uuid5
 
@@ -24,10 +24,13 @@ class _Booking(Aggregate):
         return uuid5(NAMESPACE_URL, f"seat-{number}")
 
 
-class _Bookings(Application[UUID]):
+class Bookings(Application[UUID]):
+    """The application that runs the commands."""
+
     name = "bookings"
 
     def book(self, number: int) -> None:
+        """Store a new aggregate."""
         self.save(_Booking(number))
 
 
@@ -38,14 +41,15 @@ class _GuestView(PostgresTrackingRecorder):
             cursor.execute("INSERT INTO guests VALUES (%s)", (number,), prepare=True)
 
 
-def _settings(location: str) -> dict[str, str]:
+def environment(location: str) -> dict[str, str]:
+    """Return the settings for the database at a URL."""
     return settings(f"{location}?schema=public")
 
 
 @contextmanager
 def caller(location: str) -> Iterator[Callable[[int], object]]:
     """Provide the command without the projections."""
-    with closing(_Bookings(_settings(location) | {"POSTGRES_POOL_SIZE": str(load.THREADS)})) as app:
+    with closing(Bookings(environment(location) | {"POSTGRES_POOL_SIZE": str(load.THREADS)})) as app:
         yield app.book
 
 
@@ -58,18 +62,31 @@ def service(location: str, observer: load.Observer) -> Iterator[Callable[[int], 
             observer.mail(event.number)
             self.view.insert_tracking(tracking)
 
+    with (
+        caller(location) as book,
+        _running(location, Mails, PostgresTrackingRecorder),
+        read_model(location, observer),
+    ):
+        yield book
+
+
+@contextmanager
+def read_model(location: str, observer: load.Observer) -> Iterator[None]:
+    """Run the projection that adds the rows."""
+
     class Guests(Projection[_GuestView]):
         def process_event(self, event: Any, tracking: Tracking) -> None:
             self.view.add(event.number, tracking)
             observer.note_row(event.number)
 
-    env = _settings(location)
-    with ExitStack() as stack:
-        book = stack.enter_context(caller(location))
-        for projection, view in ((Mails, PostgresTrackingRecorder), (Guests, _GuestView)):
-            runner = ProjectionRunner(
-                application_class=_Bookings, projection_class=projection, view_class=view, env=env
-            )
-            stack.callback(runner.view.datastore.close)
-            stack.enter_context(runner)
-        yield book
+    with _running(location, Guests, _GuestView):
+        yield
+
+
+@contextmanager
+def _running(location: str, projection: type[Projection[Any]], view: type[PostgresTrackingRecorder]) -> Iterator[None]:
+    runner = ProjectionRunner(
+        application_class=Bookings, projection_class=projection, view_class=view, env=environment(location)
+    )
+    with closing(runner.view.datastore), runner:
+        yield

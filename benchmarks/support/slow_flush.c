@@ -2,8 +2,10 @@
 
 #define _GNU_SOURCE
 #include <dlfcn.h>
+#include <errno.h>
 #include <fcntl.h>
 #include <sys/mman.h>
+#include <time.h>
 #include <unistd.h>
 
 #define ORIGINAL(name) ((__typeof__(&name))dlsym(RTLD_NEXT, #name))
@@ -12,7 +14,10 @@ long flush_count;
 
 static void delay(void) {
     __atomic_add_fetch(&flush_count, 1, __ATOMIC_RELAXED);
-    usleep(DELAY_MICROSECONDS);
+    struct timespec left = {DELAY_MICROSECONDS / 1000000, DELAY_MICROSECONDS % 1000000 * 1000};
+    while (nanosleep(&left, &left) == -1 && errno == EINTR) {
+        /* PostgreSQL's processes signal each other, which must not shorten a flush. */
+    }
 }
 
 /* LMDB's second flush is a write to a file that it has opened with O_DSYNC. */
