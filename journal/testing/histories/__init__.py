@@ -8,6 +8,7 @@ surprise longer behaves in the same way up to that surprise. That is how the sea
     work       `Work`: runs the consumers, and plays the operator
     replays    checks that `intents` takes the same path each time
     network    makes effects and lookups fail
+    bugs       tells a bug in an effect from the failure of its provider
     meanwhile  calls the test's own functions, and fires timers, in the middle of the work
     history    the state that the others share: the plan, the story so far, and the way to call the application
 

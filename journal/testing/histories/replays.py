@@ -50,6 +50,7 @@ class Turn:
                 yield from self._watch_command(step)
             elif isinstance(step, Intent):
                 self._reach(step.key)
+                self.network.tell_if_expired(step.key)
                 disturbed = self.network.disturb(step, self.meanwhile)
                 yield replace(disturbed, on_permanent_failure=self._watched(step.on_permanent_failure))
             else:
@@ -78,7 +79,8 @@ class Turn:
     def _reach(self, key: Key) -> None:
         """Note the next step, which must be the one that earlier turns have taken here."""
         names = self.history.names
-        names.setdefault(key, self._name_of(key))
+        if key not in names:
+            self._add_name(key)
         if len(self.path) == len(self.known_path):
             self.known_path.append(key)
         known = self.known_path[len(self.path)]
@@ -91,7 +93,15 @@ class Turn:
             )
             self.history.fail(AssertionError(problem))
 
-    def _name_of(self, key: Key) -> str:
+    def _add_name(self, key: Key) -> None:
+        history = self.history
+        name = short_name = self._short_name_of(key)
+        if short_name in history.short_names.values():
+            name = f"{short_name} (for event {self.event.sequence} of {self.event.stream})"
+        history.short_names[key] = short_name
+        history.names[key] = name
+
+    def _short_name_of(self, key: Key) -> str:
         """Return "book hotel" for `event.effect_key("book", "hotel")`, and all the parts of any other key."""
         parts = key if isinstance(key, tuple) else (key,)
         prefix = (self.event.stream, self.event.epoch, self.event.op_id)

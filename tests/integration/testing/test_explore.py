@@ -154,7 +154,7 @@ The history, in which * marks a surprise:
     charge order-1 returns '"charge" #1'.
     The command confirm is refused.
     refund returns '"refund" #1'.
-    refund returns '"refund" #2'."""
+    refund (for event 2 of order-1) returns '"refund" #2'."""
     )
 
 
@@ -206,13 +206,37 @@ def test_work_returns_the_effects_that_need_an_operator_who_resolves_them_truthf
 
 
 def test_operator_does_not_hide_a_lookup_that_always_raises() -> None:
-    intents = charging(reconcile=raising(KeyError("id")), permanent=Declined)
+    intents = charging(reconcile=raising(ValueError("id")), permanent=Declined)
 
     report = report_of(paying_once(intents, may_need_operator=True), state=ORDERS)
 
     assert report.startswith("a consumer is stuck: ")
-    assert "the lookup of charge raises KeyError('id')" in report
+    assert "the lookup of charge raises ValueError('id')" in report
     assert "operator has to" not in report
+
+
+EXPIRED = "    The idempotency key of charge has expired."
+
+
+@pytest.mark.parametrize("options", [{}, {"idempotent": DAY / 2, "reconcile": "repeat"}], ids=["default", "repeat"])
+def test_history_says_once_that_a_key_has_expired(options: dict[str, Any]) -> None:
+    story = story_of(paying_once(charging(permanent=Declined, **options)), state=ORDERS)
+
+    assert story.count(EXPIRED) == 1
+    assert story[story.index(EXPIRED) - 1] == "  * two days pass during charge."
+
+
+@pytest.mark.parametrize("is_declined", [False, True])
+def test_history_does_not_mention_the_key_of_an_effect_that_ended_in_time(is_declined: bool) -> None:
+    def scenario(j: Journal, work: Work) -> None:
+        bank = Bank(work.clock)
+        bank.is_declining = is_declined
+        place(j)
+        j.schedule("reminders", "reminder", op_id="reminder", after=2 * DAY)
+        work(partial(charging(idempotent=DAY / 2, permanent=Declined), bank))
+        raise AssertionError
+
+    assert EXPIRED not in story_of(scenario)
 
 
 def test_decline_that_is_not_permanent_leaves_the_consumer_stuck() -> None:
@@ -360,6 +384,19 @@ def test_failure_from_pytest_gets_the_history_as_a_note() -> None:
 )
 def test_charge_with_a_lookup_passes(options: dict[str, Any]) -> None:
     explore(paying_once(charging(permanent=Declined, **options)), state=ORDERS)
+
+
+def test_decline_for_one_event_is_enough_to_avoid_the_warning() -> None:
+    def scenario(j: Journal, work: Work) -> None:
+        bank = Bank(work.clock)
+        intents = partial(charging(reconcile="lookup", permanent=Declined), bank)
+        place(j)
+        work(intents)
+        bank.decline()
+        j.append("order-2", "placed", op_id="place")
+        work(intents)
+
+    explore(scenario, surprises=1)
 
 
 def test_every_history_within_the_budget_runs_once() -> None:
