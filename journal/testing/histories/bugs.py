@@ -11,6 +11,7 @@ from typing import Final
 
 from journal import Intent, NotPerformed
 from journal._effects.options import options_of
+from journal._support.marks import SHREDDED, has_mark
 
 _BUGS: Final = (AttributeError, LookupError, NameError, TypeError)
 
@@ -25,6 +26,8 @@ def find_bug(error: BaseException, intent: Intent) -> BaseException | None:
 def _find_assertion(error: BaseException, declared: tuple[type[Exception], ...]) -> AssertionError | None:
     """Find a fake's objection, even if a client has wrapped it or the intent lists `Exception`."""
     expected = tuple(cls for cls in declared if cls is not Exception)
+    if isinstance(error, expected):
+        return None
     for each in _with_causes(error, set()):
         if isinstance(each, AssertionError) and not isinstance(each, expected):
             return each
@@ -33,7 +36,7 @@ def _find_assertion(error: BaseException, declared: tuple[type[Exception], ...])
 
 def _find_crash(error: BaseException, declared: tuple[type[Exception], ...]) -> BaseException | None:
     """Find one of `_BUGS`. Causes don't count, because correct code often turns a `KeyError` into its own exception."""
-    if isinstance(error, declared):
+    if isinstance(error, declared) or has_mark(error, SHREDDED):
         return None
     if isinstance(error, _BUGS):
         return error

@@ -19,8 +19,10 @@ from typing import Any
 import pytest
 import sqlalchemy as sa
 
+from journal import Intent, Journal
 from journal.contrib import vault as vault_module
 from journal.contrib.vault import CannotRevealError, Sealed, ShreddedError, Vault
+from journal.testing import Work, explore
 from tests.conftest import ROOT
 from tests.support.platforms import needs_fork
 from tests.support.vaults import DATABASES, NEW_KEY, OLD_KEY, WRONG_KEY, empty_database, stored_keys
@@ -345,6 +347,17 @@ def test_shredded_subject_stays_shredded_in_every_process(vault: Vault, engine: 
     assert pickle.loads(pickle.dumps(raised.value)).subject == "ann"
     with pytest.raises(LookupError, match="was shredded"):
         vault.seal("ann", ADDRESS)
+
+
+def test_explore_does_not_take_a_shredded_subject_for_a_bug(vault: Vault) -> None:
+    vault.shred("ann")
+
+    def scenario(j: Journal, work: Work) -> None:
+        j.append("ann", "registered", op_id="1")
+        address = Intent("address", lambda: vault.seal("ann", ADDRESS), idempotent=False, on_uncertain="continue")
+        assert not work(lambda _: [address])
+
+    explore(scenario, surprises=1)
 
 
 def test_unknown_subject_cannot_be_sealed_or_shredded(vault: Vault) -> None:

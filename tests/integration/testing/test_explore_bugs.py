@@ -96,11 +96,10 @@ def test_crash_in_a_task_group_of_an_async_effect_fails() -> None:
     "error, options",
     [
         (caused_by(AssertionError("no address"), ConnectionError()), {}),
-        (caused_by(AssertionError("no address"), NotPerformed()), {}),
         (ExceptionGroup("tasks", [TimeoutError(), AssertionError("no address")]), {}),
         (AssertionError("no address"), {"not_performed": Exception}),
     ],
-    ids=["wrapped", "wrapped-in-not-performed", "group", "catch-all"],
+    ids=["wrapped", "group", "catch-all"],
 )
 def test_assertion_of_a_fake_cannot_be_hidden(error: Exception, options: dict[str, Any]) -> None:
     with pytest.raises(AssertionError, match=r"^no address"):
@@ -114,10 +113,11 @@ def test_assertion_of_a_fake_cannot_be_hidden(error: Exception, options: dict[st
         (NoSuchMailbox(), {"not_performed": [LookupError]}),
         (AssertionError(), {"permanent": AssertionError}),
         (Unreachable(), {}),
+        (caused_by(AssertionError("an SDK's own check"), NotPerformed()), {}),
         (caused_by(KeyError("host"), ConnectionError()), {}),
         (ExceptionGroup("tasks", [TimeoutError(), Unreachable()]), {}),
     ],
-    ids=["permanent", "not-performed", "assertion", "subclass", "translated", "group"],
+    ids=["permanent", "not-performed", "assertion", "subclass", "translated assertion", "translated", "group"],
 )
 def test_declared_or_ordinary_failure_passes(error: Exception, options: dict[str, Any]) -> None:
     explore_mail(raising(error), **GIVES_UP, **options)
