@@ -92,14 +92,16 @@ def test_every_row_of_a_result_is_quoted(part: str, caption: str, columns: tuple
 
 def test_ratios_for_a_lone_request_match() -> None:
     throughputs = saved("latency/requests", "Throughput on PostgreSQL")
-    eventsourcing = [row[-1] for row in throughputs if (row[0], row[2]) == ("One at a time", "eventsourcing")]
-    dbos = select(saved("latency/requests", "A lone request"), 1, 3)
-    (one_process, latency), (longer_round_trips, _), (two_processes, latency_in_two) = dbos
+    ratios = {(store, peer): ratio for case, store, peer, *_, ratio in throughputs if case == "One at a time"}
+    latencies = {row[0]: row[3] for row in saved("latency/requests", "A lone request")}
+    peers = ("dbos", "eventsourcing", "eventsourcing with intents")
+    stores = ("PostgreSQL", "PostgreSQL, two processes", "PostgreSQL, realistic")
 
-    assert quotes(PAGE, one_process, latency, eventsourcing[0])
-    assert quotes(PAGE, longer_round_trips, eventsourcing[1])
-    assert quotes(PAGE, two_processes, latency_in_two, eventsourcing[2])
-    assert quotes("docs/start/comparison.md", one_process, two_processes)
+    for store in stores:
+        assert quotes(PAGE, *(ratios[store, peer] for peer in peers))
+        assert quotes("docs/start/comparison.md", ratios[store, "dbos"])
+    assert quotes(PAGE, ratios[stores[0], "dbos"], latencies[stores[0]])
+    assert quotes(PAGE, ratios[stores[1], "dbos with a queue"], latencies[stores[1]])
 
 
 def test_comparison_quotes_the_spread_of_the_ratio_for_a_lone_request() -> None:
