@@ -86,6 +86,7 @@ nav:
       - start/concepts.md
       - start/comparison.md
   - Guides:
+      - guides/service.md
       - guides/commands.md
       - guides/effects.md
       - guides/consumers.md

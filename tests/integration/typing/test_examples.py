@@ -17,6 +17,7 @@ PAGES = [
     "start/recover",
     "start/state",
     "start/server",
+    "guides/service",
     "guides/sagas",
     "guides/fan-out",
     "guides/consumers",
