@@ -124,6 +124,7 @@ nav:
       - operate/back-up.md
       - operate/restore.md
       - operate/retention.md
+      - operate/upgrade.md
   - Reference:
       - Python API:
           - Overview: api/index.md

@@ -51,8 +51,6 @@ def collect() -> list[tuple[str, list[str]]]:
     """Return the name and the options of each distinct command. An unknown command keeps all its words as its name."""
     found = set()
     for page in PAGES:
-        if page.name == "CHANGELOG.md":  # It also names the commands that were removed.
-            continue
         for line in read_lines(page):
             if not re.match(r"\s*journal [a-z-]", line):
                 continue

@@ -123,7 +123,7 @@ def test_continued_effects_do_not_take_the_headline_from_a_stuck_consumer(locati
             assert headline(j.admin.status()).startswith("Action required: 1 stuck consumer. 'shop': NotPerformed")
 
 
-def test_mail_without_the_reason_needs_an_operator_until_the_changelogs_command(location: Any) -> None:
+def test_mail_without_the_reason_needs_an_operator_until_the_upgrade_guides_command(location: Any) -> None:
     with journal.open(location) as j:
         send_mails(j, ["lost"], on_uncertain="stop")  # A release candidate stored the same with "continue".
         send_mails(j, ["sent"])
