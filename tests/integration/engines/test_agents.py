@@ -201,6 +201,16 @@ def test_malformed_reply_is_not_recorded(j: journal.Journal) -> None:
     assert chat("message-1", "Refund order 7.") == "500 cents refunded."
 
 
+def test_lost_reply_is_listed_as_a_failed_effect_until_the_model_answers(j: journal.Journal) -> None:
+    chat = plain_chat(j, Mock(side_effect=[TimeoutError, 500, None]))
+    with pytest.raises(TimeoutError):
+        chat("message-1", "Refund order 7.")
+    assert len(list(j.effects(phase="failed"))) == 1
+
+    assert chat("message-1", "Refund order 7.") == "500 cents refunded."
+    assert list(j.effects(phase="failed")) == []
+
+
 def test_release_with_other_keys_does_not_repeat_a_finished_turn(j: journal.Journal) -> None:
     plain_chat(j, insist)("message-1", "Refund order 7.")
     edit("agent.py", 'op_id, "refund"', 'op_id, "reimburse"')
