@@ -1,5 +1,7 @@
 site_name: effect-journal
 site_description: An event-sourced journal for Python services, with effects that survive crashes
+# The links in llms.txt start with this address. It's that of `mkdocs serve`, until the site has a public one.
+site_url: http://127.0.0.1:8000/
 docs_dir: docs
 strict: true
 exclude_docs: |
@@ -60,6 +62,24 @@ plugins:
             show_signature_annotations: true
             show_source: false
             signature_crossrefs: true
+  - llmstxt:
+      full_output: llms-full.txt
+      sections:
+        # A page keeps its first place if a later pattern matches it too.
+        Guides:
+          - readme.md: The problem that the library solves, and a quick start  # looks.py generates this page.
+          - guides/service.md: Everything else that you need for a production service
+          - start/recover.md
+          - start/state.md
+          - start/*.md
+          - guides/*.md
+          - examples/*.md
+          - integrations/*.md
+        Production:
+          - operate/*.md
+        Reference:
+          - api/*.md
+          - reference/*.md
 markdown_extensions:
   - admonition
   - attr_list
@@ -69,6 +89,8 @@ markdown_extensions:
   - pymdownx.highlight:
       # looks.css indents the rest of a wrapped line.
       line_spans: __line
+      # llms-full.txt takes each listing's language from this class.
+      pygments_lang_class: true
   - pymdownx.superfences:
       custom_fences:
         - name: mermaid
