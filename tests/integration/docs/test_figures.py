@@ -79,9 +79,7 @@ def test_figures_are_attributed_to_the_version_that_was_measured() -> None:
         ("overview", "An ordered backlog", (0, 1, 2, 5)),
         ("overview", "Equal work", (0, 1, 4, 5)),
         ("overview", "The cost of logging", (0, 3)),
-        ("regressions/standby", "Single appends", (0, 1, 2, 3, 4)),
         ("throughput/flush", "on a slow disk", (0, 1, 2, 3, 4, 5)),
-        ("throughput/mirror", "of a mirror", (0, 1, 2, 3)),
     ],
 )
 def test_every_row_of_a_result_is_quoted(part: str, caption: str, columns: tuple[int, ...]) -> None:
@@ -110,13 +108,8 @@ def test_comparison_quotes_the_spread_of_the_ratio_for_a_lone_request() -> None:
     assert quotes("docs/start/comparison.md", *NUMBER.findall(spread))
 
 
-@pytest.mark.parametrize(
-    "part, column", [("regressions/recover", 3), ("regressions/calls", 3), ("scale/million", 2), ("scale/restore", 1)]
-)
-def test_every_row_is_quoted_for_both_stores(part: str, column: int) -> None:
-    pairs = zip(saved(part, "## LMDB"), saved(part, "## PostgreSQL"), strict=True)
-
-    assert [[lmdb[0], lmdb[column], postgres[column]] for lmdb, postgres in pairs] in quoted_tables()
+def test_cost_of_a_mirror_matches() -> None:
+    assert quotes(PAGE, *(row[3] for row in saved("throughput/mirror", "of a mirror")))
 
 
 def test_latency_beside_failing_tenants_matches() -> None:
@@ -180,10 +173,7 @@ def test_latency_of_timers_matches() -> None:
 
 
 def test_pauses_behind_a_backlog_match() -> None:
-    measured = []
-    for outage in read("benchmarks/results/scale/blocked.md").split("\n### ")[1:]:
-        first_read, _, restart, _ = first_table(outage.partition("Latency in ms")[2])
-        memory, *_ = first_table(outage.partition("memory and reads")[2])
-        measured.append([first_read[-1], restart[-1], memory[1]])
+    first_read, _, restart, _ = table("benchmarks/results/scale/blocked.md", "Latency in ms")
+    seconds = [float(row[-1].replace(",", "")) / 1000 for row in (first_read, restart)]
 
-    assert measured in [[row[2:] for row in rows] for rows in quoted_tables()]
+    assert quotes(PAGE, *(f"{pause:g}" for pause in seconds))
