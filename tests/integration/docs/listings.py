@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.integration.docs.pages import ROOT, read_blocks, write_files
+from tests.integration.docs.pages import ROOT, read_blocks, write_earlier_files, write_files
 
 
 @contextlib.contextmanager
@@ -17,6 +17,7 @@ def listings(page: str, directory: Path) -> Iterator[None]:
     """Write the files of a page under `docs` to a directory, enter it, and make them importable."""
     with pytest.MonkeyPatch.context() as patch:
         patch.chdir(directory)
+        write_earlier_files(ROOT / "docs" / page)
         write_files(ROOT / "docs" / page)
         patch.syspath_prepend(directory)
         names = [file.stem for file in directory.glob("*.py")]

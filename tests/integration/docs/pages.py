@@ -19,6 +19,7 @@ import doctest
 import io
 import pathlib
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -40,8 +41,14 @@ PAGES = [
 TUTORIALS = {
     ROOT / "docs/start/state.md": ROOT / "docs/start/recover.md",
     ROOT / "docs/start/server.md": ROOT / "docs/start/state.md",
+    ROOT / "docs/guides/commands.md": ROOT / "docs/start/state.md",
 }
-"""Maps each tutorial that continues another one to that earlier tutorial."""
+"""Maps each page that continues a tutorial to that tutorial."""
+EXAMPLES = {
+    ROOT / "docs/guides/fan-out.md": ROOT / "docs/examples/payouts",
+    ROOT / "docs/operate/shard.md": ROOT / "docs/examples/shards",
+}
+"""Maps each page whose blocks use the files of an example to that example."""
 COMMAND_SECONDS_MAX = 120
 COLUMNS_MAX = 80
 MISTAKES = ("effect_shared",)
@@ -145,7 +152,9 @@ def write_files(page: pathlib.Path) -> None:
 
 
 def write_earlier_files(page: pathlib.Path) -> None:
-    """Write the files of the tutorials that `page` continues, if any."""
+    """Write the files of the tutorials or the example that `page` continues, if any."""
+    if page in EXAMPLES:
+        shutil.copytree(EXAMPLES[page], ".", dirs_exist_ok=True)
     if page in TUTORIALS:
         write_earlier_files(TUTORIALS[page])
         write_files(TUTORIALS[page])

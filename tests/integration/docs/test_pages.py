@@ -23,7 +23,10 @@ PAGES_TO_RUN = [
 
 
 def uses(page: pathlib.Path, text: str) -> bool:
-    return any(text in block.text for block in read_blocks(page) if block.language in RUNNABLE)
+    programs = [block.text for block in read_blocks(page) if block.language in RUNNABLE]
+    if page in pages.EXAMPLES:
+        programs += [file.read_text(encoding="utf-8") for file in pages.EXAMPLES[page].glob("*.py")]
+    return any(text in program for program in programs)
 
 
 def marks_for(page: pathlib.Path) -> list[pytest.MarkDecorator]:

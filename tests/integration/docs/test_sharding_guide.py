@@ -1,4 +1,4 @@
-"""Run the files of the sharding guide with four shards on two servers."""
+"""Run the example of the sharding guide with four shards on two servers."""
 
 import contextlib
 import runpy
