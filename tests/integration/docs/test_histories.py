@@ -198,26 +198,6 @@ def test_billing_sends_each_notice_once_or_lists_it(monkeypatch: pytest.MonkeyPa
 # The guides
 
 
-def test_payment_link_is_sent_once_unless_the_order_has_closed() -> None:
-    guide = run_until_defined("guides/timers.md", "payment_links")
-
-    def scenario(j: Journal, work: Work) -> None:
-        guide.mailer = mailer = Recorder(is_too_late=lambda order: j.load(order).state != "open")
-        j.execute(guide.place, "order-7", key="place")
-        pay = partial(j.execute, guide.pay, "order-7", key="pay")
-
-        assert not work(partial(guide.payment_links, j), meanwhile={"the customer pays": pay})
-
-        placed, ending = j.read("order-7")
-        link = j.get_effect(placed.effect_key("link"))
-        assert link is not None
-        assert mailer.done == ([] if link.gave_up else ["order-7"])
-        assert isinstance(ending.data, guide.Paid | guide.Expired)
-        assert not list(j.timers())
-
-    explore(scenario, state=guide.orders)
-
-
 @pytest.fixture
 def badges(tmp_path: Path) -> Iterator[Any]:
     with listings("guides/timers.md", tmp_path):

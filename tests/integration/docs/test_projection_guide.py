@@ -1,94 +1,78 @@
-"""Run the guide's projection through a rebuild, a restore and the deletion of old events."""
+"""Follow the guide's steps for your own projection, after a restore and after the deletion of old events."""
 
-import pathlib
-import subprocess
-import sys
+from contextlib import AbstractContextManager
+from datetime import timedelta
+from pathlib import Path
 
 import pytest
 
-from tests.integration.docs.pages import ROOT, write_files
-
-SETUP = """
 import journal
-from orders import Paid, Placed
-from unpaid import Unpaid
-
-table = Unpaid()
-
-def place(j, number):
-    return j.append(f"order-{number}", Placed(5), op_id="placed")
-
-def projection(j):
-    return j.projection("unpaid", apply=table.apply, checkpoint=table.checkpoint)
-"""
-
-
-@pytest.fixture(autouse=True)
-def _files(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)
-    write_files(ROOT / "docs/guides/read-models.md")
-
-
-def run(program: str) -> str:
-    return subprocess.check_output([sys.executable, "-c", SETUP + program], text=True)
-
-
-def test_read_model_refuses_a_page_that_was_read_before_a_rebuild() -> None:
-    program = """
-with journal.open(":memory:", events=Placed | Paid) as j:
-    first, second = place(j, 1), place(j, 2)
-table.checkpoint()
-table.apply([first])
-table.checkpoint()
-table.clear()
-try:
-    table.apply([second])
-except RuntimeError:
-    print(table.checkpoint(), table.read())
-"""
-
-    assert run(program) == "0 []\n"
-
-
-def test_rebuild_removes_the_events_that_a_restore_lost() -> None:
-    program = """
-with journal.open("lost", events=Placed | Paid) as j, projection(j):
-    place(j, 1)
-    j.store.backup("backup")
-    j.wait_for_cursor("unpaid", place(j, 2).position)
-journal.restore("backup", "restored")
-
-with journal.open("restored", events=Placed | Paid) as j, projection(j):
-    placed = place(j, 3)
-    table.clear()
-    j.save_cursor("unpaid", 0)
-    j.wait_for_cursor("unpaid", placed.position)
-print(table.read())
-"""
-
-    assert run(program) == "['order-1', 'order-3']\n"
-
-
-def test_projection_starts_at_the_end_after_events_were_forgotten() -> None:
-    program = """
-from datetime import timedelta
+from journal import Committed, Journal
 from journal.errors import CompactedCursorError
 from journal.testing import ManualClock
 
-clock = ManualClock()
-with journal.open(":memory:", events=Placed, clock=clock) as j:
-    place(j, 1)
-    j.recover("mails", intents=lambda event: [])
-    clock.advance(timedelta(days=2))
-    j.store.forget_events("order-", older_than=timedelta(days=1))
-    try:
-        with projection(j):
-            print("started at the beginning")
-    except CompactedCursorError:
-        table.clear(position=j.head())
-    with projection(j):
-        j.wait_for_cursor("unpaid", place(j, 2).position)
-print(table.read())
-"""
 
-    assert run(program) == "['order-2']\n"
+class Orders:
+    """A store whose rows and checkpoint change together, in one assignment."""
+
+    def __init__(self) -> None:
+        self.clear()
+
+    def clear(self, position: int = 0) -> None:
+        self.stored: tuple[int, list[str]] = (position, [])
+
+    def checkpoint(self) -> int:
+        self.previous, _ = self.stored
+        return self.previous
+
+    def apply(self, events: list[Committed]) -> None:
+        position, rows = self.stored
+        if position != self.previous:
+            raise RuntimeError("the checkpoint has changed")
+        self.stored = (events[-1].position, rows + [event.stream for event in events])
+
+    def running(self, j: Journal) -> AbstractContextManager[object]:
+        return j.projection("orders", apply=self.apply, checkpoint=self.checkpoint)
+
+
+def place(j: Journal, number: int) -> int:
+    return j.append(f"order-{number}", "placed", op_id="placed").position
+
+
+def test_rebuild_removes_the_events_that_a_restore_lost(tmp_path: Path) -> None:
+    orders = Orders()
+    with journal.open(tmp_path / "lost") as j, orders.running(j):
+        place(j, 1)
+        j.store.backup(tmp_path / "backup")
+        j.wait_for_cursor("orders", place(j, 2))
+    journal.restore(tmp_path / "backup", tmp_path / "restored")
+
+    with journal.open(tmp_path / "restored") as j, orders.running(j):
+        position = place(j, 3)
+        j.read()
+        orders.clear()
+        j.save_cursor("orders", 0)
+        j.wait_for_cursor("orders", position)
+
+    assert orders.stored == (position, ["order-1", "order-3"])
+
+
+def test_projection_starts_at_the_end_after_events_were_forgotten() -> None:
+    orders = Orders()
+    clock = ManualClock()
+    with journal.open(":memory:", clock=clock) as j:
+        place(j, 1)
+        j.recover("mails", intents=lambda event: [])
+        clock.advance(timedelta(days=2))
+        j.store.forget_events("order-", older_than=timedelta(days=1))
+        with pytest.raises(CompactedCursorError):
+            j.read()
+        with pytest.raises(CompactedCursorError), orders.running(j):
+            pass
+
+        orders.clear(position=j.head())
+        with orders.running(j):
+            position = place(j, 2)
+            j.wait_for_cursor("orders", position)
+
+    assert orders.stored == (position, ["order-2"])

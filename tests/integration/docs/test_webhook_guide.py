@@ -30,7 +30,7 @@ from tests.support.threads import wait_until
 PAGE = ROOT / "docs/integrations/webhooks.md"
 JOURNAL = "disk1/hooks.journal"
 BOMB_BYTES = 32 * 2**20
-CREATE_AND_PUBLISH, GIVE_UP_AND_RESEND = [block for block in read_blocks(PAGE) if block.language == "console"]
+(CREATE_AND_PUBLISH,) = [block for block in read_blocks(PAGE) if block.language == "console"]
 
 
 class Endpoints(ThreadingHTTPServer):
@@ -296,7 +296,10 @@ def test_dead_tenant_is_given_up_and_resent_by_command(endpoints: Endpoints) -> 
         wait_until(lambda: "503 Service" in read_status(), is_expensive=True)
         publish("bob", "order-3")
         endpoints.statuses["bob"] = HTTPStatus.OK
-        run_commands(GIVE_UP_AND_RESEND)
+        for command in (["dismiss"], ["retry", "--resend"]):
+            options = ["--stream", "hooks/bob", "--force", "--reason", "the server was gone"]
+            result = cli.run(*command, JOURNAL, "deliver", *options)
+            assert result.exit_code == 0, result.output
         wait_until(lambda: ("bob", "order-3") in endpoints.accepted)
         stop(sender)
 
