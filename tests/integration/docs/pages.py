@@ -38,12 +38,13 @@ PAGES = [
     ROOT / "tests" / "regressions.md",
     *sorted((ROOT / "docs").rglob("*.md")),
 ]
-TUTORIALS = {
+EARLIER_PAGES = {
     ROOT / "docs/start/state.md": ROOT / "docs/start/recover.md",
     ROOT / "docs/start/server.md": ROOT / "docs/start/state.md",
     ROOT / "docs/guides/commands.md": ROOT / "docs/start/state.md",
+    ROOT / "docs/guides/sagas.md": ROOT / "docs/guides/service.md",
 }
-"""Maps each page that continues a tutorial to that tutorial."""
+"""Maps each page that continues another one to that earlier page."""
 EXAMPLES = {
     ROOT / "docs/guides/fan-out.md": ROOT / "docs/examples/payouts",
     ROOT / "docs/operate/shard.md": ROOT / "docs/examples/shards",
@@ -152,12 +153,12 @@ def write_files(page: pathlib.Path) -> None:
 
 
 def write_earlier_files(page: pathlib.Path) -> None:
-    """Write the files of the tutorials or the example that `page` continues, if any."""
+    """Write the files of the pages or the example that `page` continues, if any."""
     if page in EXAMPLES:
         shutil.copytree(EXAMPLES[page], ".", dirs_exist_ok=True)
-    if page in TUTORIALS:
-        write_earlier_files(TUTORIALS[page])
-        write_files(TUTORIALS[page])
+    if page in EARLIER_PAGES:
+        write_earlier_files(EARLIER_PAGES[page])
+        write_files(EARLIER_PAGES[page])
 
 
 def _write_file(block: Block) -> None:

@@ -1,4 +1,4 @@
-"""Run the rate limiter and the worker script of the guides to slow effects and consumers."""
+"""Run the rate limiter of the guide to slow effects."""
 
 import signal
 import subprocess
@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 import journal
-from tests.integration.docs.listings import extend, listings, terminate_during_delivery
+from tests.integration.docs.listings import extend, listings
 from tests.integration.docs.pages import edit
 from tests.support.platforms import needs_signals
 
@@ -31,14 +31,6 @@ def wait_for_turn(wait=wait_for_turn):
 sms.deliver = lambda key: os.kill(os.getpid(), signal.SIGKILL)
 with journal.open("disk1/bank.journal") as j:
     with j.consumer("texts", intents=texts, start="beginning", concurrency=32) as done:
-        done.result()
-"""
-WORKER_WITHOUT_HANDLER = """
-import journal
-from payments import JOURNAL, receipts
-
-with journal.open(JOURNAL) as j:
-    with j.consumer("receipts", intents=receipts, start="beginning") as done:
         done.result()
 """
 
@@ -124,22 +116,3 @@ def test_status_429_delays_the_other_streams(j: journal.Journal, texts: Any) -> 
 
     assert j.recover(0, intents=texts.texts, stream="order-0").stopped
     assert not j.recover(0, intents=texts.texts, stream="order-1").stopped
-
-
-@needs_signals
-@pytest.mark.parametrize(
-    "arguments, status, phase",
-    [(["worker.py"], 0, "accepted"), (["-c", WORKER_WITHOUT_HANDLER], -signal.SIGTERM, "uncertain")],
-    ids=["guide", "without-handler"],
-)
-def test_sigterm_leaves_an_effect_uncertain_only_without_the_handler(
-    j: journal.Journal, arguments: list[str], status: int, phase: str
-) -> None:
-    receipts = import_module("payments").receipts
-    terminate_during_delivery("payments.py", "mailer")
-    j.append("ann", {"kind": "paid", "cents": 5}, op_id="1")
-
-    assert subprocess.call([sys.executable, *arguments]) == status
-    j.recover("receipts", intents=receipts)
-
-    assert [effect.phase for effect in j.effects()] == [phase]

@@ -1,25 +1,24 @@
-"""Run the saga guide's own test, and check that `explore` notices when one of the guide's rules is broken."""
+"""Add the listings of the guide to sagas to the production service, in the way that the guide describes."""
 
-import subprocess
-import sys
-from collections.abc import Iterator
-from datetime import timedelta
+import json
+from collections.abc import Callable, Iterator
 from functools import partial
 from importlib import import_module
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock
 
+import httpx
 import pytest
 
 import journal
-from journal import Journal, NotPerformed, current_attempt
+from journal import Journal
 from journal.testing import ManualClock, Work, explore
 from tests.integration.docs.listings import listings
 from tests.integration.docs.pages import edit
 
-GIVE_UP_IF = """        give_up_if=lambda: j.load(order).state != "open",\n"""
-ITEMS = ["lamp", "rug"]
+AD = "advert-1"
+PARTNERS = ["east", "west"]
 
 
 @pytest.fixture(autouse=True)
@@ -28,241 +27,139 @@ def _files(tmp_path: Path) -> Iterator[None]:
         yield
 
 
-def failure_of(scenario: Any, **options: Any) -> str:
-    """Return what `explore` reports for a scenario that fails with at most one surprise."""
-    with pytest.raises(AssertionError) as caught:
-        explore(scenario, surprises=1, **options)
-    return str(caught.value)
+def connect(answer: Callable[[httpx.Request], httpx.Response]) -> Any:
+    client = httpx.Client(base_url="http://x", transport=httpx.MockTransport(answer))
+    return import_module("providers").Providers(*5 * [client])
 
 
-def failure_of_the_guides_test() -> str:
-    return failure_of(import_module("test_order").scenario, state=import_module("orders").state)
+def submit(j: Journal) -> None:
+    adverts = import_module("adverts")
+    j.execute(adverts.submit, AD, adverts.Submitted("Piano", 900), key="submit")
 
 
-def test_guides_own_tests_pass() -> None:
-    """No other test should try two surprises for this listing, because that takes tens of seconds."""
-    command = [sys.executable, "-m", "pytest", "-q", "-W", "error", "test_order.py"]
-
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-
-    assert "2 passed" in done.stdout, done.stdout + done.stderr
+def record(j: Journal, *events: object) -> None:
+    for event in events:
+        j.execute(import_module("adverts").record, AD, event, key=type(event).__name__)
 
 
-def refund_in_the_handler(key: str) -> None:
-    """Let the handler of the booking refund the charge, although the undo does that too."""
-    lookup = "        reconcile=providers.find_at_courier,\n"
-    handler = f"""        on_permanent_failure=lambda _: [
-            Intent({key}, partial(providers.refund, "payment"), idempotent=BANK_KEYS),
-            end_with(order, CalledOff("declined")),
-        ],
-"""
-    edit("steps.py", lookup, lookup + handler)
+def replace_the_refund(before: str) -> None:
+    """Yield `refund_or_credit` instead of the undo's refund, just before the given line."""
+    edit("process.py", "    if payment:\n", "    if False:\n")
+    edit("process.py", before, f"    if payment:\n        yield refund_or_credit(p, ad, payment)\n{before}")
+    edit("process.py", "from providers", "from refunds import refund_or_credit\nfrom providers")
 
 
-def test_handler_that_undoes_refunds_twice() -> None:
-    refund_in_the_handler('("refund-unbooked", order)')
+def withdraw_with_a_closed_card(j: Journal, work: Work) -> None:
+    guide = import_module("test_adverts")
+    guide.BODIES["credit"] = {"id": "charge"}
+    guide.HAVE_KEYS.add("credit")
+    fake = guide.FakeApi(j, work, "quick")
+    fake.declining.add("refund")
 
-    report = failure_of_the_guides_test()
+    def answer(request: httpx.Request) -> Any:
+        if request.url.path == "/charge" and not fake.is_called_off():
+            record(j, import_module("adverts").CalledOff("withdrawn"))
+        return fake(request)
 
-    assert "there is no charge to undo" in report
-    assert "refund-unbooked order-1 returns" in report
+    submit(j)
+    meanwhile = {f"{name} is declined": partial(fake.declining.add, name) for name in [*guide.STEPS, "review"]}
+    assert not work(partial(import_module("process").steps, j, connect(answer)), meanwhile=meanwhile)
 
-
-def test_handler_that_undoes_refunds_once_if_it_has_the_undos_key() -> None:
-    refund_in_the_handler('("refund", order)')
-
-    explore(import_module("test_order").scenario, surprises=1, state=import_module("orders").state)
-
-
-def test_key_without_the_stream_loses_the_second_orders_refund() -> None:
-    edit("undo.py", '("refund", order)', '"refund"')
-    orders = import_module("orders")
-
-    def scenario(j: Journal, work: Work) -> None:
-        fakes = import_module("fakes").FakeProviders(work.clock)
-        intents = partial(import_module("process").intents, j, fakes)
-        for order in ["order-1", "order-2"]:  # Both miss their deadlines.
-            j.execute(orders.place, order, "lamp", 4900, key=order)
-            work(intents)
-            assert not fakes.in_force, f"{order} has left {fakes.in_force}"
-
-    assert "order-2 has left ['charge']" in failure_of(scenario, state=orders.state)
+    assert j.load(AD).state.status == "undone"
+    assert ("credit" in fake.done) == ("charge" in fake.done)
+    assert ("release" in fake.done) == ("reserve" in fake.done), "the slot is still reserved"
 
 
-def test_cancelled_order_is_booked_without_give_up_if() -> None:
-    edit("steps.py", GIVE_UP_IF, "")
+def test_declined_refund_is_credited() -> None:
+    replace_the_refund(before="    yield then(ad, Undone())\n")
 
-    report = failure_of_the_guides_test()
-
-    assert "the order has been cancelled" in report
-    assert "* the customer cancels" in report
+    explore(withdraw_with_a_closed_card, surprises=1, state=import_module("adverts").state)
 
 
-def test_declined_order_is_stuck_without_permanent() -> None:
-    edit("steps.py", "        permanent=Declined,\n", "")
+def test_declined_refund_leaves_the_slot_reserved_if_it_comes_first() -> None:
+    replace_the_refund(before="    if translation:\n")
 
-    report = failure_of_the_guides_test()
-
-    assert "a consumer is stuck" in report
-    assert "* the providers start to decline" in report
+    with pytest.raises(AssertionError, match="the slot is still reserved"):
+        explore(withdraw_with_a_closed_card, surprises=1, state=import_module("adverts").state)
 
 
-def test_undo_is_stuck_if_it_asks_about_a_step_that_never_ran() -> None:
-    edit("undo.py", " if hold else None", "")
-
-    report = failure_of_the_guides_test()
-
-    assert "a consumer is stuck: EffectUnresolvedError" in report
-    assert "* the customer cancels before `work` starts" in report
-
-
-class Order:
-    """An order whose charge cannot reach the bank."""
-
-    def __init__(self, j: Journal, clock: ManualClock) -> None:
-        self.j = j
-        self.fakes = import_module("fakes").FakeProviders(clock)
-        self.fakes.charge = Mock(side_effect=NotPerformed)
-        j.execute(import_module("orders").place, "order-1", "lamp", 4900, key="place")
-
-    def work(self) -> None:
-        for _ in range(3):  # Each call may append an event for the next one.
-            self.j.recover("orders", intents=partial(import_module("process").intents, self.j, self.fakes))
-
-
-@pytest.fixture
-def clock() -> ManualClock:
-    return ManualClock()
-
-
-@pytest.fixture
-def order(clock: ManualClock) -> Iterator[Order]:
-    with journal.open(":memory:", state=import_module("orders").state, clock=clock) as j:
-        yield Order(j, clock)
-
-
-def test_declined_order_is_undone_without_waiting_for_its_deadline(order: Order) -> None:
-    order.fakes.charge = Mock(side_effect=import_module("providers").Declined)
-
-    order.work()
-
-    assert order.fakes.in_force == []
-    assert order.fakes.mails == ["Your order was called off."]
-
-
-def test_undo_waits_until_the_parked_steps_are_retried(order: Order, clock: ManualClock) -> None:
-    order.work()
-    order.j.admin.park_event("orders", 1, actor="ann", reason="the bank is down")
-    clock.advance(timedelta(hours=2))
-    with pytest.raises(journal.EffectUnresolvedError):
-        order.work()
-
-    order.j.admin.retry_consumer("orders", position=1, actor="ann", reason="the bank is back")
-    order.work()
-
-    assert order.fakes.in_force == []
-    assert order.j.load("order-1").state == "undone"
-
-
-def test_undo_that_catches_every_error_does_not_wait_for_the_charge(clock: ManualClock) -> None:
-    """`explore` can't find this mistake here, because its operator never parks an event."""
-    edit("undo.py", "except EffectFailedError", "except Exception")
-    with journal.open(":memory:", state=import_module("orders").state, clock=clock) as j:
-        order = Order(j, clock)
-        order.fakes.charge = partial(charge_and_time_out, order.fakes)
-        order.work()
-        j.admin.park_event("orders", 1, force=True, actor="ann", reason="the bank is slow")
-        clock.advance(timedelta(hours=2))
-
-        order.work()
-
-        assert j.load("order-1").state == "undone"
-        assert order.fakes.in_force == ["charge"]
-
-
-def charge_and_time_out(fakes: Any, cents: int) -> None:
-    if "charge" not in fakes.in_force:
-        fakes.do("charge")
-    raise TimeoutError
-
-
-def test_deadline_undoes_an_order_whose_steps_were_dismissed(order: Order, clock: ManualClock) -> None:
-    order.work()
-    order.j.admin.dismiss_event("orders", 1, actor="ann", reason="the bank is down")
-    clock.advance(timedelta(hours=2))
-
-    order.work()
-
-    assert order.fakes.in_force == []
-    assert order.j.load("order-1").state == "undone"
-
-
-def test_poll_ignores_an_order_that_is_not_booked_yet(order: Order, caplog: pytest.LogCaptureFixture) -> None:
-    order.work()
-
-    import_module("courier").poll(order.j, order.fakes)
-
-    assert "can't poll" not in caplog.text
-
-
-class Shop:
-    """The provider of `returns.py`."""
+class Board:
+    """Copies adverts to the partners that don't decline."""
 
     def __init__(self) -> None:
-        self.declined: set[str] = set()
-        self.repaid: list[str] = []
-        self.credited: set[str] = set()
-        self.receipts: dict[str, str] = {}
-        self.summaries: list[list[str]] = []
+        self.declining: set[str] = set()
+        self.copies: dict[str, str] = {}  # by idempotency key
 
-    def refund(self, item: str) -> str:
-        if item in self.declined:
-            raise import_module("providers").Declined(item)
-        return self.repay(item)
-
-    def credit(self, item: str) -> str:
-        self.credited.add(item)
-        return self.repay(item)
-
-    def repay(self, item: str) -> str:
-        self.repaid.append(item)
-        self.receipts[current_attempt().idempotency_key] = item
-        return item
-
-    def find(self) -> str:
-        key = current_attempt().idempotency_key
-        if key not in self.receipts:
-            raise NotPerformed
-        return self.receipts[key]
-
-    def send_summary(self) -> None:
-        self.summaries.append(list(self.repaid))
+    def __call__(self, request: httpx.Request) -> httpx.Response:
+        if request.method == "GET":
+            partner = self.copies.get(request.url.path.removeprefix("/requests/"))
+            if partner is None:
+                return httpx.Response(404, json={"error": "no_such_request"})
+            return httpx.Response(200, json={"id": partner})
+        partner = json.loads(request.content)["to"]
+        if partner in self.declining:
+            return httpx.Response(409, json={"error": "no_free_slot"})
+        assert partner not in self.copies.values()
+        self.copies[request.headers["Idempotency-Key"]] = partner
+        return httpx.Response(200, json={"id": partner})
 
 
-def return_items(j: Journal, work: Work) -> None:
-    returns = import_module("returns")
-    shop = Shop()
-    meanwhile = {f"the {item}'s refund is declined": partial(shop.declined.add, item) for item in ITEMS}
-    j.append("return-1", returns.Returned(ITEMS), op_id="return")
-
-    assert not work(partial(returns.intents, shop), meanwhile=meanwhile)
-
-    assert shop.repaid == ITEMS, f"only {shop.repaid} were repaid"
-    assert shop.credited <= shop.declined
-    assert shop.summaries in ([], [ITEMS])  # A timeout may lose the summary.
+def accept_copies() -> None:
+    edit("adverts.py", "Event = ", "from partners import Copied, CopyDue\n\nEvent = CopyDue | Copied | ")
+    case = '        case "undoing", Undone():\n'
+    edit("adverts.py", case, f'        case "published", CopyDue() | Copied():\n            return advert\n{case}')
 
 
-def test_each_returned_item_is_either_refunded_or_credited() -> None:
-    explore(return_items, events=import_module("returns").Event)
+def copy_to_partners(j: Journal, work: Work) -> None:
+    adverts, partners = import_module("adverts"), import_module("partners")
+    board = Board()
+    meanwhile = {f"{partner} declines": partial(board.declining.add, partner) for partner in PARTNERS}
+    submit(j)
+    record(j, adverts.Prepared(), adverts.Approved(), adverts.Published())
+    j.execute(partners.copy_to, AD, PARTNERS, key="copy")
+
+    assert not work(partial(partners.copies, connect(board)), meanwhile=meanwhile)
+
+    dropped = set(PARTNERS) - set(board.copies.values()) - board.declining
+    assert not dropped, f"{dropped} was dropped"
 
 
-def test_loop_drops_the_items_after_a_declined_one() -> None:
-    loop = """for item in items:
-                yield from intents(shop, replace(event, data=RefundDue(item)))"""
-    edit("returns.py", 'yield Execute(split, stream, items, name="split")', loop)
-    edit("returns.py", "from providers", "from msgspec.structs import replace\nfrom providers")
+def test_each_partner_gets_one_copy_unless_it_declines() -> None:
+    accept_copies()
 
-    report = failure_of(return_items, events=import_module("returns").Event)
+    explore(copy_to_partners, state=import_module("adverts").state)
 
-    assert "only ['lamp'] were repaid" in report
-    assert "* the lamp's refund is declined" in report
+
+def test_loop_drops_the_partners_after_one_that_declines() -> None:
+    accept_copies()
+    edit("partners.py", "event.data, CopyDue):", f"event.data, Copied):\n      for partner in {PARTNERS}:")
+    edit("partners.py", "ad, partner = event.stream, event.data.partner", "ad = event.stream")
+
+    with pytest.raises(AssertionError, match=r"(?s)\{'west'\} was dropped.*\* east declines"):
+        explore(copy_to_partners, surprises=1, state=import_module("adverts").state)
+
+
+@pytest.mark.parametrize(
+    "verdict, status", [("approved", "charging"), ("rejected", "undoing"), ("pending", "in review")]
+)
+def test_poll_stores_only_a_final_verdict(verdict: str, status: str, caplog: pytest.LogCaptureFixture) -> None:
+    clock = ManualClock()
+    poll = import_module("polls").poll
+    with journal.open(":memory:", state=import_module("adverts").state, clock=clock) as j:
+        fake = import_module("test_adverts").FakeApi(j, SimpleNamespace(clock=clock), "slow")
+
+        def answer(request: httpx.Request) -> Any:
+            if request.url.path == "/reviews/review":
+                return httpx.Response(200, json={"status": verdict})
+            return fake(request)
+
+        providers = connect(answer)
+        submit(j)
+        for _ in range(2):  # The first round comes before the review, and the second requests it.
+            poll(j, providers)
+            j.recover("steps", intents=partial(import_module("process").steps, j, providers))
+
+        poll(j, providers)
+
+        assert j.load(AD).state.status == status
+    assert "can't poll" not in caplog.text

@@ -2,7 +2,6 @@
 
 import contextlib
 import os
-import re
 import shlex
 import signal
 import socket
@@ -32,7 +31,7 @@ from tests.support.threads import wait_until
 
 PAGE = ROOT / "docs/start/server.md"
 BLOCKS = list(read_blocks(PAGE))
-CREATE, KILL, FAILURE, CRASH_TEST, DEPLOY = [block for block in BLOCKS if block.language == "console"]
+CREATE, KILL, DEPLOY = [block for block in BLOCKS if block.language == "console"]
 
 
 def shell(command: str) -> subprocess.CompletedProcess[str]:
@@ -76,18 +75,17 @@ def wait_for_server_log(text: str, count: int) -> None:
 
 
 def create_journal() -> None:
-    Path("disk1").mkdir()
-    journal.open("disk1/shop.journal").close()
+    journal.open("server.journal").close()
 
 
 def last_position() -> int:
-    with journal.open("disk1/shop.journal") as j:
+    with journal.open("server.journal") as j:
         return list(j.read())[-1].position
 
 
 def wait_for_consumer() -> None:
     position = last_position()
-    with journal.open("disk1/shop.journal") as j:
+    with journal.open("server.journal") as j:
         j.wait_for_cursor("payments", position, timeout=WAIT_SECONDS)
 
 
@@ -115,39 +113,21 @@ def test_each_order_is_charged_once_through_kills_and_a_deployment() -> None:
         wait_for_server_log("shutdown complete", 2)
         wait_for_server_log("startup complete", 5)
 
-        assert "is taken" in run("curl -sX PUT localhost:8000/orders/5/items/1?cents=1", address)
+        assert "already used" in run("curl -sX PUT localhost:8000/orders/5/items/1?cents=1", address)
         assert "is closed" in run("curl -sX PUT localhost:8000/orders/5/items/2?cents=1", address)
         run("curl -sX PUT localhost:8000/orders/6/items/1?cents=700", address)
         run("curl -sX PUT localhost:8000/orders/6/checkout", address)
         wait_for_consumer()
 
         assert read("charges.txt") == "order-5 500\norder-6 700\n"
-        assert cli.run("status", "disk1/shop.journal").exit_code == 0
-
-
-def test_other_orders_are_paid_while_one_fails() -> None:
-    create_journal()
-    [line] = re.findall(r"Add `(assert .*?)` as the first line", PAGE.read_text(encoding="utf-8"))
-    edit("bank.py", '    crash_if_requested("before")', f'    {line}\n    crash_if_requested("before")')
-    Path("charges.txt").touch()
-    *requests, charges, status = read_commands(FAILURE)
-
-    with serve("server:api") as (_, client):
-        address = client.base_url.netloc.decode()
-        for command, expected in requests:
-            check_output(FAILURE, expected, run(command, address))
-        wait_until(lambda: read("charges.txt") and "consumer_failed" in read("shop.log"))
-
-        for command, expected in (charges, status):
-            check_output(FAILURE, expected, run(command, address))
+        assert cli.run("status", "server.journal").exit_code == 0
 
 
 def test_server_starts_and_reports_an_event_that_intents_rejects() -> None:
     create_journal()
-    edit("startup.py", "timeout=2", f"timeout={WAIT_SECONDS}")  # `recover` must reach the event on a busy machine too.
     edit("payments.py", "    def charge()", "    assert total < 1000, 'too expensive'\n\n    def charge()")
     # The second tutorial's script stores such an event before the server starts.
-    edit("buy.py", "buy.journal", "disk1/shop.journal")
+    edit("buy.py", "buy.journal", "server.journal")
     assert "too expensive" in shell("python buy.py").stderr
     bad_position = last_position()
     Path("shop.log").touch()
@@ -155,12 +135,11 @@ def test_server_starts_and_reports_an_event_that_intents_rejects() -> None:
     with serve("server:api") as (server, client):
         wait_until(lambda: "consumer_failed" in read("shop.log") or server.poll())
         assert server.poll() is None
-        assert "recovery failed: AssertionError" in read("shop.log")
         client.put("/orders/6/items/1?cents=700")
         assert client.put("/orders/6/checkout").status_code == 202
-        wait_until(lambda: "too expensive" in cli.run("status", "disk1/shop.journal").stdout, is_expensive=True)
+        wait_until(lambda: "too expensive" in cli.run("status", "server.journal").stdout, is_expensive=True)
 
-        parked = cli.run("park", "disk1/shop.journal", "payments", bad_position, "--reason", "invalid")
+        parked = cli.run("park", "server.journal", "payments", bad_position, "--reason", "invalid")
         assert parked.exit_code == 0, parked.stderr
         wait_for_consumer()
 
@@ -170,19 +149,9 @@ def test_server_starts_and_reports_an_event_that_intents_rejects() -> None:
 def test_server_ends_if_its_consumer_raises() -> None:
     create_journal()
 
-    with journal.open("disk1/shop.journal") as j, serve("server:api") as (server, client):
+    with journal.open("server.journal") as j, serve("server:api") as (server, client):
         client.put("/orders/5/items/1?cents=500")
         delete_running_cursor(j, "payments")
         assert server.wait(WAIT_SECONDS) == -signal.SIGTERM
 
     assert "consumer_ended" in read("shop.log")
-
-
-def test_crash_test_fails_without_the_lookup() -> None:
-    edit("payments.py", ", reconcile=find_charge", "")
-    [(command, _)] = read_commands(CRASH_TEST)
-
-    output = shell(f"{command} --tb=line").stdout  # A traceback would quote the docstring of `check`.
-
-    assert "1 failed" in output
-    assert "duplicated" in output
