@@ -143,6 +143,22 @@ def test_test_of_the_booking_fails_if_a_paid_seat_is_released() -> None:
     assert b"release trip-1 returns" in done.stdout
 
 
+@pytest.mark.parametrize(
+    "line",
+    [
+        'tx.schedule(trip, "deadline", after=timedelta(minutes=15))',
+        "give_up_if=is_too_late,",
+        'tx.append(trip, "booked")',
+    ],
+)
+def test_test_of_the_booking_fails_without_a_line(line: str) -> None:
+    edit("booking.py", line, "")
+
+    done = subprocess.run([sys.executable, "-m", "pytest", "test_booking.py"], capture_output=True, check=False)
+
+    assert b"1 failed" in done.stdout
+
+
 def test_server_ends_with_its_consumer() -> None:
     python("shop.py")
 
