@@ -3,6 +3,7 @@
 import contextlib
 import math
 import threading
+from collections import defaultdict
 from collections.abc import Callable, Generator, Iterator
 from datetime import timedelta
 from functools import partial
@@ -13,10 +14,12 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal
+from journal._format.records import OperationRecord
 from journal._log.cursors import cursor_key
+from journal._primitives.requests import Watch
 from journal._runtime.handle import import_postgres
 from journal._runtime.watcher import Watcher
-from journal._storage import read_ahead
+from journal._storage import Pending, Receipt, read_ahead
 from tests.contract.recovery.payroll import BY, Payroll
 from tests.faults.postgres.audit import Restore
 from tests.support.network import Proxy
@@ -40,7 +43,21 @@ def endless_copy(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 def no_polls(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let a handle learn of other handles' commits only through the requests that its consumers make."""
-    monkeypatch.setattr(Watcher, "_poll", lambda *_: None)
+    committed = Watcher.committed
+    last_own_events: defaultdict[Watcher, int] = defaultdict(int)
+
+    def note_events(watcher: Watcher, writes: list[Pending]) -> None:
+        for receipt in (write.result for write in writes):
+            if isinstance(receipt, Receipt) and any(type(each) is OperationRecord for each in receipt.write.records):
+                last_own_events[watcher] = receipt.position
+        committed(watcher, writes)
+
+    # Avoid a lost wakeup. The test may append between a consumer's read and its wait, which only a poll notices.
+    def poll_for_own_events(watcher: Watcher, watches: list[Watch]) -> None:
+        watcher._wake([watch for watch in watches if watch.after < last_own_events[watcher]])
+
+    monkeypatch.setattr(Watcher, "committed", note_events)
+    monkeypatch.setattr(Watcher, "_poll", poll_for_own_events)
 
 
 @pytest.fixture
