@@ -95,8 +95,10 @@ def test_resolution_about_an_earlier_attempt_is_not_applied_to_a_resent_effect(
 
     refusal = command(resend, 2).stderr
     assert "SENT AGAIN" in command('resolve --prefix \'["charge", "in-1"]\' --reason r', 1, answers="no\ny\n").stderr
-    accept_all = f"resolve --all --group {only_group(invoices)} --accepted null --reason r"
-    assert "resolved 2 effects" in command(accept_all, 1).stdout
+    groups = {effect.op_id: effect.group for effect in invoices.admin.attention()}  # Only "in-1" hasn't continued.
+    accept_all = "resolve --all --accepted null --reason r --group"
+    assert "SENT AGAIN" in command(f"{accept_all} {groups['in-1']}", 1).stderr
+    assert "resolved 2 effects" in command(f"{accept_all} {groups['in-2']}").stdout
     (left,) = invoices.admin.attention()
     assert invoices.admin.resolve_all([left.record.position], Accepted("m"), **BY).unchanged == 1
     with pytest.raises(EffectConflictError, match="sent again"):
