@@ -229,7 +229,8 @@ def test_hostile_text_is_inert_and_every_linked_page_fits_a_phone(page: Page, tm
                 )
                 assert ("onerror=alert(1)>{{7*7}}" in text, "\u202e" in text, width) == (True, False, 360), url
                 seen += text
-                links = {link.removeprefix(str(client.base_url)) for link in links}
+                # Drop the fragments, because a jump within the current page has no response.
+                links = {link.removeprefix(str(client.base_url)).partition("#")[0] for link in links}
                 urls.extend(links - set(urls))
             visited = Counter(url.partition("?")[0] for url in urls)
             assert (visited["effect"], visited["pause"]) == (6, 1)
