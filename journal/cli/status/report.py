@@ -31,16 +31,18 @@ class Report:
     Attributes:
         path: The journal's location, as a shell word.
         is_full: Whether `--full` was passed.
+        is_about_one_stream: Whether `--stream` was passed.
         limit: The most items in a list, or `None` for all.
     """
 
-    def __init__(self, admin: Admin, path: str, *, is_full: bool) -> None:
+    def __init__(self, admin: Admin, path: str, *, is_full: bool, is_about_one_stream: bool) -> None:
         """Start a report in which no advice has been given yet."""
         self.admin = admin
         self.store = admin._ctx.store  # noqa: SLF001 - `Admin` doesn't offer every list that a status has
         self.indexes = admin._ctx.action_indexes  # noqa: SLF001 - likewise
         self.path = path
         self.is_full = is_full
+        self.is_about_one_stream = is_about_one_stream
         self.limit = None if is_full else _LISTED_MAX
         self._given_advice: set[str] = set()
 
