@@ -3,6 +3,8 @@
 import contextlib
 import html
 import json
+import re
+import time
 from collections.abc import Iterator
 from datetime import timedelta
 from typing import Any
@@ -173,3 +175,36 @@ def test_brief_outage_beside_an_old_dead_tenant_does_not_page(
             open_the_circuit(airline, REFUSING)
 
         assert not airline.j.admin.status().needs_operator
+
+
+@pytest.mark.parametrize("clock", [time.time_ns], ids=["real clock"])
+def test_failed_events_name_their_providers_although_no_other_event_waits(airline: Airline, location: Any) -> None:
+    airline.troubles |= {"payments": DOWN, "bob": REFUSING}
+    airline.options["texts"] = {"provider": None}
+    with airline.consumer(), mounted(airline.j) as client:
+        airline.book("ann", steps=["seats", "payments"])
+        airline.book("bob", steps=["texts"])
+        wait_until(lambda: airline.status().blocked_groups == 2)
+
+        assert [event.provider for event in airline.status().waiting] == ["payments", None]
+        assert airline.status().open_circuits == ()
+        assert "· provider payments" in re.sub("<[^>]+>", "", client.get("consumer?name=trips").text)
+    airline.j.close()  # This process can have a journal open only once.
+
+    output = run("status", location).stdout
+
+    assert "Provider: this event has failed at 'payments'" in output
+    assert re.search(r"^ *ann .* payments +TimeoutError", output, re.MULTILINE)
+
+
+def test_error_in_intents_is_not_blamed_on_the_provider_of_an_earlier_try(airline: Airline) -> None:
+    airline.troubles["payments"] = DOWN
+    with airline.consumer():
+        airline.book("ann", steps=["payments"])
+        wait_until(lambda: airline.status().waiting)
+
+        airline.options["payments"] = {"misspelled": True}
+        airline.j.admin.retry_consumer("trips", position=airline.positions["ann"], **BY)
+        wait_until(lambda: airline.status().reason == "error")
+
+        assert [event.provider for event in airline.status().waiting] == [None]
