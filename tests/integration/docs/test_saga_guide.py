@@ -1,7 +1,7 @@
 """Add the listings of the guide to sagas to the production service, in the way that the guide describes."""
 
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import partial
 from importlib import import_module
 from pathlib import Path
@@ -14,10 +14,10 @@ import pytest
 import journal
 from journal import Journal
 from journal.testing import ManualClock, Work, explore
+from tests.integration.docs.advert_listings import AD, connect, steps_with, submit
 from tests.integration.docs.listings import listings
 from tests.integration.docs.pages import edit
 
-AD = "advert-1"
 PARTNERS = ["east", "west"]
 
 
@@ -25,16 +25,6 @@ PARTNERS = ["east", "west"]
 def _files(tmp_path: Path) -> Iterator[None]:
     with listings("guides/sagas.md", tmp_path):
         yield
-
-
-def connect(answer: Callable[[httpx.Request], httpx.Response]) -> Any:
-    client = httpx.Client(base_url="http://x", transport=httpx.MockTransport(answer))
-    return import_module("providers").Providers(*5 * [client])
-
-
-def submit(j: Journal) -> None:
-    adverts = import_module("adverts")
-    j.execute(adverts.submit, AD, adverts.Submitted("Piano", 900), key="submit")
 
 
 def record(j: Journal, *events: object) -> None:
@@ -63,7 +53,7 @@ def withdraw_with_a_closed_card(j: Journal, work: Work) -> None:
 
     submit(j)
     meanwhile = {f"{name} is declined": partial(fake.declining.add, name) for name in [*guide.STEPS, "review"]}
-    assert not work(partial(import_module("process").steps, j, connect(answer)), meanwhile=meanwhile)
+    assert not work(steps_with(j, answer), meanwhile=meanwhile)
 
     assert j.load(AD).state.status == "undone"
     assert ("credit" in fake.done) == ("charge" in fake.done)
@@ -157,7 +147,7 @@ def test_poll_stores_only_a_final_verdict(verdict: str, status: str, caplog: pyt
         submit(j)
         for _ in range(2):  # The first round comes before the review, and the second requests it.
             poll(j, providers)
-            j.recover("steps", intents=partial(import_module("process").steps, j, providers))
+            j.recover("steps", intents=steps_with(j, answer))
 
         poll(j, providers)
 

@@ -17,10 +17,9 @@ import pytest
 import journal
 from journal import Journal
 from journal.testing import ManualClock, Work, explore
+from tests.integration.docs.advert_listings import AD, steps_with, submit
 from tests.integration.docs.listings import listings
 from tests.integration.docs.pages import edit
-
-AD = "advert-1"
 
 
 @pytest.fixture(autouse=True)
@@ -38,17 +37,6 @@ def failure_of_the_guides_test(verdict: str, surprises: int = 1) -> str:
     with pytest.raises(AssertionError) as caught:
         run_the_guides_test(verdict, surprises)
     return str(caught.value)
-
-
-def steps_with(j: Journal, fake: Any) -> Any:
-    client = httpx.Client(base_url="http://x", transport=httpx.MockTransport(fake))
-    providers = import_module("providers").Providers(*5 * [client])
-    return partial(import_module("process").steps, j, providers)
-
-
-def submit(j: Journal, ad: str) -> None:
-    adverts = import_module("adverts")
-    j.execute(adverts.submit, ad, adverts.Submitted("Piano", 900), key=f"{ad}/submit")
 
 
 def release_in_the_handler(key: str) -> None:
