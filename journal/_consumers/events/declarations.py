@@ -7,19 +7,6 @@ from typing import Literal
 from journal._effects.calls import EffectCall
 from journal._format.records import StoredEffectEvent
 from journal._primitives.requests import Log, Steps
-from recovery import Intent
-
-
-def is_undeclared(intent: Intent) -> bool:
-    """Return whether an effect counts as idempotent only by default."""
-    return intent.idempotent is None and intent.reconcile is None
-
-
-def log_if_undeclared(call: EffectCall) -> Steps[None]:
-    """Log a warning if an effect counts as idempotent only by default."""
-    if call.is_undeclared:
-        reason = "it runs again after a crash, for 23 hours; set idempotent= to the time that is safe, or to False"
-        yield from _log_once(call, "warning", "intent_undeclared", reason)
 
 
 def log_if_shared(call: EffectCall, entry: StoredEffectEvent) -> Steps[None]:
