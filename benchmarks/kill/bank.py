@@ -19,7 +19,6 @@ class Case:
     key_expires: bool = False
     has_lookup: bool = False
     proves_absence: bool = False
-    forbids_repeat: bool = False
     dies_before_charge: bool = False
 
     @property
@@ -30,7 +29,6 @@ class Case:
 
 CASES = {
     "plain": Case("No key and no lookup"),
-    "declared": Case("The same, with `idempotent=False`", forbids_repeat=True),
     "key": Case("An idempotency key", has_key=True),
     "expired": Case("A key that expires before the restart", has_key=True, key_expires=True),
     "lookup": Case("No key, but a lookup", has_lookup=True),

@@ -20,7 +20,9 @@ The charges for one order, as the provider counted them. The right number is 1. 
 each service was killed with SIGKILL after charging but before saving the receipt, and was then restarted."""
 NOTES = """
 *Uncertain* means that the journal does not know whether the charge happened, and that the order waits for an operator.
-An `Intent` that declares nothing is repeated with a warning. `idempotent` is an option of the journal only.
+With no key and no lookup, the journal's `Intent` has no options. Where the provider accepts keys, every library sends
+one, and the `Intent` also declares with `idempotent=` how long the provider remembers it. Without that declaration,
+the journal wouldn't repeat the request. The other libraries have no such option.
 A lookup asks the provider whether the charge exists. The journal calls it as `reconcile` after a crash, while the other
 libraries call it before every charge. They charge whenever it finds nothing. The journal only does so if the lookup
 raises `NotPerformed`, and after a grace period, which is a minute by default and a second here."""
@@ -37,8 +39,6 @@ def _run_service(arguments: list[str], *, expected_status: int) -> str:
 def _kill_and_restart(disk: Path, name: str, system: str) -> str:
     """Return one cell of the table."""
     case = CASES[name]
-    if case.forbids_repeat and system in PEERS:
-        return ""
     directory = disk / f"{name}-{system}"
     directory.mkdir()
     arguments = [system, name, str(directory)]

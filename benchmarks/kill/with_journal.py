@@ -21,8 +21,6 @@ def _declaration(case: Case) -> dict[str, Any]:
     """Return the options that tell the journal when it may repeat a charge."""
     if case.has_key:
         return {"idempotent": case.key_seconds}
-    if case.forbids_repeat:
-        return {"idempotent": False}
     if case.proves_absence:
         return {"grace": GRACE_SECONDS}
     return {}
@@ -44,7 +42,7 @@ def serve(directory: Path, bank: Bank, *, is_restart: bool) -> str:
         lookup = find_charge if bank.case.has_lookup else None
         return [journal.Intent(event.effect_key("charge"), run=charge, reconcile=lookup, **_declaration(bank.case))]
 
-    with journal.open(directory / "journal", events=Placed) as j:
+    with journal.open(directory / "journal", events=Placed, create=not is_restart) as j:
         if not is_restart:
             j.append(ORDER, Placed(), op_id="request-1")
         settled = j.recover("payments", intents=payments)

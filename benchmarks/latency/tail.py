@@ -204,7 +204,7 @@ def _consumer(retry_seconds: float, directory: Path, send: Send, workers: int) -
     retry = journal.Retry(initial=retry_seconds, jitter=False)
     with (
         measure.info_lines(directory / "log"),
-        journal.open(directory / "journal") as j,
+        journal.open(directory / "journal", create=True) as j,
         j.consumer("bank", intents=partial(intents, send), concurrency=workers, retry=retry),
     ):
         yield lambda event: j.append(f"order-{event['order']}", event, op_id="charge")

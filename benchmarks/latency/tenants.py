@@ -209,7 +209,7 @@ def _one_consumer(load: Load, directory: Path, send: Send) -> Iterator[Append]:
     retry = journal.Retry(initial=load.retry_seconds, factor=1, jitter=False)
     with (
         measure.info_lines(directory / "log"),
-        journal.open(directory / "journal") as j,
+        journal.open(directory / "journal", create=True) as j,
         j.consumer("webhooks", intents=partial(_intents, send), concurrency=load.workers, retry=retry),
     ):
         yield partial(_append, j)
@@ -219,7 +219,11 @@ def _one_consumer(load: Load, directory: Path, send: Send) -> Iterator[Append]:
 def _consumer_for_each_tenant(load: Load, directory: Path, send: Send) -> Iterator[Append]:
     """Isolate the tenants without `concurrency`, at the cost of a thread for each of them."""
     retry = journal.Retry(initial=load.retry_seconds, factor=1, jitter=False)
-    with measure.info_lines(directory / "log"), ExitStack() as consumers, journal.open(directory / "journal") as j:
+    with (
+        measure.info_lines(directory / "log"),
+        ExitStack() as consumers,
+        journal.open(directory / "journal", create=True) as j,
+    ):
         for tenant in range(load.tenants):
             stream = f"tenant-{tenant}"
             consumers.enter_context(j.consumer(stream, intents=partial(_intents, send), stream=stream, retry=retry))

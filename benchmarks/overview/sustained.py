@@ -132,7 +132,7 @@ def _store(j: journal.Journal, events: Sequence[Event]) -> None:
 def _journal_with_backlog(
     directory: Path, events: Sequence[Event], send: Send, workers: int
 ) -> Iterator[Callable[[], object]]:
-    with measure.info_lines(directory / "log"), journal.open(directory / "journal") as j:
+    with measure.info_lines(directory / "log"), journal.open(directory / "journal", create=True) as j:
         _store(j, events)
         yield partial(j.recover, "bank", intents=partial(intents, send), concurrency=workers)
 
@@ -154,7 +154,7 @@ def _backlog_rate(options: measure.Options, backlog: Backlog, workers: int) -> f
 def _recover_rate(directory: Path, seconds: float) -> float:
     effects_max = round(WORKERS * seconds / EFFECT_SECONDS)  # No machine can finish these early.
     bank = Bank()
-    with journal.open(directory) as j:
+    with journal.open(directory, create=True) as j:
         _store(j, _events(effects_max // len(STEPS)))
         started = time.perf_counter()
         settled = j.recover("bank", intents=partial(intents, bank.send), concurrency=WORKERS, timeout=seconds)
@@ -174,7 +174,7 @@ def _latencies_ms(directory: Path, seconds: float) -> list[float]:
         time.sleep(EFFECT_SECONDS)
 
     with (
-        journal.open(directory) as j,
+        journal.open(directory, create=True) as j,
         j.consumer("bank", intents=partial(intents, send), concurrency=WORKERS),
         ThreadPoolExecutor(WORKERS) as callers,
     ):

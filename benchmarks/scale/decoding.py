@@ -34,7 +34,7 @@ def reading(location: str, declare: Callable[[str], Any], count: int) -> Iterato
             raise RuntimeError(f"the events of {count} types did not read back equal")
         return seconds / EVENTS * 1e6
 
-    with journal.open(location, events=Union[*types]) as opened:
+    with journal.open(location, events=Union[*types], create=True) as opened:
         opened.append_all("stream", [(str(number), event) for number, event in enumerate(events)])
         read()  # Warm up.
         yield read

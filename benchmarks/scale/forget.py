@@ -35,7 +35,7 @@ class Sender:
     def __init__(self, location: Path | str, layout: str, bodies: Sequence[Any]) -> None:
         self.clock = ManualClock()
         silent = logging.Logger("sender", logging.CRITICAL)  # noqa: LOG001 - not part of the hierarchy
-        self.j = journal.open(location, clock=self.clock, logger=silent)
+        self.j = journal.open(location, clock=self.clock, logger=silent, create=True)
         self._is_on_postgres = isinstance(location, str)
         self._stream_of = LAYOUTS[layout]
         self._bodies = bodies

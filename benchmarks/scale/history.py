@@ -34,7 +34,7 @@ def _print_compacted(options: measure.Options, backend: Backend) -> None:
     with ExitStack() as stack:
         cases = {}
         for count in (few, many):
-            opened = stack.enter_context(journal.open(backend.new_location(stack)))
+            opened = stack.enter_context(journal.open(backend.new_location(stack), create=True))
             _compact_streams(opened, count)
             cases[count] = partial(_request_ms, opened)
         times = measure.in_rounds(cases, options.rounds)
@@ -51,7 +51,7 @@ def _print_idle(options: measure.Options, backend: Backend) -> None:
     with ExitStack() as stack:
         cases = {}
         for count in (few, many):
-            opened = stack.enter_context(journal.open(backend.new_location(stack)))
+            opened = stack.enter_context(journal.open(backend.new_location(stack), create=True))
             cases[count] = _idle_recovery(opened, count)
         times = measure.in_rounds(cases, options.rounds)
     measure.print_table(

@@ -56,7 +56,10 @@ def failed_payouts(location: str, count: int) -> Iterator[Callable[[], float]]:
         return time.process_time() + operator.submit(time.process_time).result() - started
 
     # One process runs all commands, so that the time of its imports does not improve the ratio.
-    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as operator, journal.open(location) as j:
+    with (
+        ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as operator,
+        journal.open(location, create=True) as j,
+    ):
         j.append_all("payouts", [(f"payout-{number}", number) for number in range(count)])
         j.recover("payouts", intents=intents)
         has_funds.set()

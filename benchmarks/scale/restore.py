@@ -60,7 +60,7 @@ def _lose_events(folder: Path, location: str, streams: list[str], timer_count: i
     """Restore a backup with overdue timers, which lacks one event of each stream. Return the old log."""
     log = folder / "old.log"
     two_hours_ago = ManualClock(datetime.now(UTC) - timedelta(hours=2))
-    with measure.info_lines(log), journal.open(folder / "live", clock=two_hours_ago) as j:
+    with measure.info_lines(log), journal.open(folder / "live", clock=two_hours_ago, create=True) as j:
         _in_batches(streams[:timer_count], lambda batch: j.execute(_set_renewals, batch, key=batch[0]))
         j.store.backup(folder / "backup")
         _in_batches(streams, lambda batch: _append_orders(j, batch))

@@ -58,7 +58,7 @@ def _print_reads(options: measure.Options, backend: Backend) -> None:
     count = QUICK_EVENTS if options.quick else EVENTS
     with ExitStack() as stack:
         location = backend.new_location(stack)
-        opened = stack.enter_context(journal.open(location, events=Subscribed, tags=[BY_COURSE]))
+        opened = stack.enter_context(journal.open(location, events=Subscribed, tags=[BY_COURSE], create=True))
         _fill(opened, count)
         reads: dict[str, tuple[Read, str]] = {
             TAGGED: (partial(_read_course, opened), "course"),
@@ -92,8 +92,10 @@ def _print_reads(options: measure.Options, backend: Backend) -> None:
 def _print_appends(options: measure.Options, backend: Backend) -> None:
     """Compare the CPU time of an append in two new journals, of which one has a tag."""
     with ExitStack() as stack:
-        plain = stack.enter_context(journal.open(backend.new_location(stack), events=Subscribed))
-        tagged = stack.enter_context(journal.open(backend.new_location(stack), events=Subscribed, tags=[BY_COURSE]))
+        plain = stack.enter_context(journal.open(backend.new_location(stack), events=Subscribed, create=True))
+        tagged = stack.enter_context(
+            journal.open(backend.new_location(stack), events=Subscribed, tags=[BY_COURSE], create=True)
+        )
         _complete_tag(tagged)
         cases = {
             "plain": partial(_append_us, plain, itertools.count()),

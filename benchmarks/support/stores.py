@@ -148,7 +148,7 @@ class JournalStore(Store):
         self._location = location
         self._checkpoint = 0
         self._open = partial(journal.open, location, logger=logger)
-        self._journal = self._open()
+        self._journal = self._open(create=True)
         self._resources = ExitStack()
 
     def use_reducer(self, reducer: journal.Reducer | None) -> None:

@@ -71,7 +71,7 @@ def _add_probes(location: str) -> None:
 
 def _round(cluster: Cluster, workload: Workload) -> Round:
     with servers.new_location(cluster) as location, (cluster.directory / "server.log").open() as log:
-        journal.open(location).close()
+        journal.open(location, create=True).close()
         _add_probes(location)
         log.read()
         rate = workload.run(location)
@@ -90,7 +90,7 @@ def _append(events: Sequence[Any], threads: int, batch: int, location: str) -> f
         operations = [(str(number), events[number]) for number in range(start, start + batch)]
         opened.append_all(f"stream-{start}", operations, expected=0)
 
-    with journal.open(location) as opened, ThreadPoolExecutor(threads) as pool:
+    with journal.open(location, create=True) as opened, ThreadPoolExecutor(threads) as pool:
         started = time.perf_counter()
         list(pool.map(call, range(0, len(events), batch)))
         return len(events) / (time.perf_counter() - started)

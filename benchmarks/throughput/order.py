@@ -26,7 +26,7 @@ def _rate(options: Options, orders: int, **settings: Any) -> tuple[float, int]:
     def intents(event: Committed) -> list[Intent]:
         return [Intent(event.effect_key("bank"), partial(send, event), idempotent=False)]
 
-    with tempfile.TemporaryDirectory(dir=options.disk) as directory, journal.open(directory) as j:
+    with tempfile.TemporaryDirectory(dir=options.disk) as directory, journal.open(directory, create=True) as j:
         for number in range(orders):
             j.append_all(f"order-{number}", [("charge", 1), ("refund", 1)])
         started = time.perf_counter()
@@ -61,7 +61,7 @@ def _instant_effect(event: Committed) -> list[Intent]:
 
 def _print_memory(options: Options) -> None:
     events = 50 if options.quick else 2_500
-    with journal.open(options.memory / "memory") as j:
+    with journal.open(options.memory / "memory", create=True) as j:
         for number in range(events):
             j.append("hot", "x" * 100_000, op_id=str(number))
         tracemalloc.start()
@@ -79,7 +79,7 @@ def _print_timeouts(options: Options) -> None:
     timeout = 0.1 if options.quick else 2
     rows = []
     for workers in (1, WORKERS):
-        with journal.open(options.disk / f"timeout-{workers}") as j:
+        with journal.open(options.disk / f"timeout-{workers}", create=True) as j:
             j.append_all("hot", [(str(number), 1) for number in range(1_000)])
             started = time.perf_counter()
             settled = j.recover("bank", intents=intents, concurrency=workers, timeout=timeout)

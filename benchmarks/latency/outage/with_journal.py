@@ -22,7 +22,10 @@ def _service(location: str, load: Load, providers: Providers, *, names: dict[str
         j.append(f"saga-{number}", {"number": number, "steps": list(steps)}, op_id="start")
 
     retry = journal.Retry(initial=load.backoff_seconds, maximum=load.backoff_seconds_max)
-    with journal.open(location) as j, j.consumer("sagas", intents=intents, concurrency=load.workers, retry=retry):
+    with (
+        journal.open(location, create=True) as j,
+        j.consumer("sagas", intents=intents, concurrency=load.workers, retry=retry),
+    ):
         yield start
 
 

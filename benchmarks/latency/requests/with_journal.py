@@ -75,7 +75,7 @@ def service(location: str, observer: load.Observer) -> Iterator[Callable[[int], 
 
         guests = sql.ReadModel("guests", connect, add_guest, reset=["DELETE FROM guests"])
         with (
-            journal.open(_journal_location(location), events=Booked, state=_COUNT) as opened,
+            journal.open(_journal_location(location), events=Booked, state=_COUNT, create=True) as opened,
             opened.consumer("confirmations", intents=confirmations, concurrency=load.THREADS),
             guests.running(opened),
         ):

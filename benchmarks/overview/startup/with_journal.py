@@ -19,7 +19,7 @@ def main(directory: str, log_file: str | None = None) -> None:
     def intents(event: journal.Committed) -> list[journal.Intent]:
         return [journal.Intent(event.effect_key("send"), run=lambda: sent.append(event.data), reconcile=lambda: None)]
 
-    with journal.open(directory) as j:
+    with journal.open(directory, create=True) as j:
         j.append(str(uuid4()), "started", op_id="1")
         j.recover("mail", intents=intents, start="beginning")
         print(*sent, flush=True)

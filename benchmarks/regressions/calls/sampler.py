@@ -48,7 +48,7 @@ def _append(location: str) -> Samples:
     def append(sequence: int) -> int:
         return j.append("stream", EVENT, op_id=str(sequence), expected=sequence).sequence - sequence
 
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         for start in itertools.count(step=CALLS):
             yield _cpu_seconds(append, range(start, start + CALLS), 1)
 
@@ -58,7 +58,7 @@ def _state(j: journal.Journal, stream: str) -> Any:
 
 
 def _load_cached(location: str) -> Samples:
-    with journal.open(location, state=COUNT) as j:
+    with journal.open(location, state=COUNT, create=True) as j:
         j.append_all("stream", _events(10))
         while True:
             yield _cpu_seconds(partial(_state, j), ["stream"] * 100, 10)
@@ -66,7 +66,7 @@ def _load_cached(location: str) -> Samples:
 
 def _load_uncached(location: str) -> Samples:
     streams = [f"stream-{number}" for number in range(10 * CALLS)]
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         j.append_across((stream, op_id, event) for stream in streams for op_id, event in _events(10))
     while True:
         with journal.open(location, state=COUNT) as j:
@@ -97,7 +97,7 @@ def _see(seen: _Seen, event: Any) -> _Seen:
 def _rebuild(initial: Any, apply: Any, state_type: Any, location: str) -> Samples:
     """Load a stream that has no snapshot, each time with a new handle."""
     events = [EVENT | {"cents": number, "reference": f"payment-{number}"} for number in range(REBUILD_EVENTS)]
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         j.append_all("stream", [(str(number), event) for number, event in enumerate(events)])
         j.append_all("warm-up", _events(10))
     expected = reduce(apply, events, initial())
@@ -108,7 +108,7 @@ def _rebuild(initial: Any, apply: Any, state_type: Any, location: str) -> Sample
 
 
 def _read(location: str) -> Samples:
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         j.append_all("stream", _events(50))
         while True:
             yield _cpu_seconds(lambda stream: len(list(j.read(stream))), ["stream"] * CALLS, 50)
@@ -129,7 +129,7 @@ def _recover(location: str) -> Samples:
         j.recover(cursor, intents=intents)
         return len(sent)
 
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         for number in itertools.count():
             head = j.head()
             j.append_all(f"stream-{number}", _events(CALLS))

@@ -148,7 +148,7 @@ def main() -> None:
     print(journal.__file__, flush=True)
     for line in sys.stdin:
         (case, *arguments), location = json.loads(line)
-        with journal.open(location) as j, closing(cases[case](j, *arguments)) as samples:
+        with journal.open(location, create=True) as j, closing(cases[case](j, *arguments)) as samples:
             while input() == "sample":
                 print(next(samples), flush=True)
         print("closed", flush=True)

@@ -23,7 +23,7 @@ _journals: dict[str, journal.Journal] = {}
 
 def start_consumer(location: str) -> None:
     """Run a consumer until `close`. It reads every event, but has no effects."""
-    opened = _resources.enter_context(journal.open(location, events=Deposited))
+    opened = _resources.enter_context(journal.open(location, events=Deposited, create=True))
     _resources.enter_context(opened.consumer("listener", intents=lambda _: []))
 
 

@@ -88,7 +88,7 @@ def _print_tables(options: measure.Options, backend: Backend) -> None:
 def _store_backlog(location: str, outage: Outage) -> None:
     pairs = product(range(outage.length), range(outage.streams))
     events = ((f"dead-{stream}", str(number), Webhook(number, is_healthy=False)) for number, stream in pairs)
-    with journal.open(location, events=Webhook) as j:
+    with journal.open(location, events=Webhook, create=True) as j:
         while batch := list(islice(events, BATCH_EVENTS)):
             j.append_across(batch)
 

@@ -33,7 +33,7 @@ def print_table(options: measure.Options, store: str, new_location: Callable[[],
     count = 10 if options.quick else 2_000
     backlogs: dict[str, Backlog] = {
         PEER: with_apscheduler.backlog,
-        "A projection": partial(_journal_backlog, journal.open, _projection),
+        "A projection": partial(_journal_backlog, partial(journal.open, create=True), _projection),
         "A reducer and a projection": partial(_journal_backlog, orders.open_journal, _projection),
         "A reducer and a recorded effect": partial(_journal_backlog, orders.open_journal, orders.consumer),
     }

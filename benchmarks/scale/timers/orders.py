@@ -20,7 +20,7 @@ _COUNT = journal.Reducer(initial=int, apply=lambda count, _: count + 1, type=int
 
 def open_journal(location: str) -> journal.Journal:
     """Open the journal with a reducer, as any service with timers should."""
-    return journal.open(location, state=_COUNT)
+    return journal.open(location, state=_COUNT, create=True)
 
 
 def stream_of(order: int) -> str:

@@ -148,7 +148,7 @@ class Comparison:
     def _execute(self) -> None:
         self._progress("Execute")
         with ExitStack() as stack:
-            opened = stack.enter_context(journal.open(self._new_location(stack), state=commands.BALANCE))
+            opened = stack.enter_context(journal.open(self._new_location(stack), state=commands.BALANCE, create=True))
             cases = {name: partial(commands.cpu_us, opened, way) for name, way in commands.WAYS.items()}
             times = measure.in_rounds(cases, self.options.rounds)
         measure.print_table(

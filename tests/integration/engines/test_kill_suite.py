@@ -14,12 +14,11 @@ pytestmark = pytest.mark.not_on("darwin", "win32", reason="the benchmarks are fo
 @pytest.mark.parametrize(
     "part, counts",
     [
-        ("plain", "2 | 2 | 2"),
-        ("declared", "1, uncertain |  | "),
+        ("plain", "1, uncertain | 2 | 2"),
         ("key", "1 (2 requests) | 1 (2 requests) | 1 (2 requests)"),
         ("expired", "1, uncertain | 2 | 2"),
         ("lookup", "1 | 1 | 1"),
-        ("before", "1 | 1 | 1"),
+        ("before", "0, uncertain | 1 | 1"),
         ("missing", "0, uncertain | 1 | 1"),
         ("absent", "1 | 1 | 1"),
     ],
