@@ -29,6 +29,7 @@ from tests.support.stubs import unused
 CHECKSUMS = {
     "v1.0.0": "e1fa4e637fa57d3199f4d1c34faf7947e764622f0859e67392e69a4786e2beb2",
     "v1.0.0-outages": "ee5e84c1e78a8b7b13fbe6927cd138a9d6206ff2c8bfe7a9862a07104ef4d54f",
+    "v1.0.0-undeclared": "00e77a233d9cbc322f675570f6cc0a8c8ca7257077daa7a87c99ccdae302720c",
     "v1.0.0rc6-jobs": "b4089513db123a341d8a865fe22118f9393d394122014791591727c6379c2f45",
     "v1.0.0rc7": "816b0c958f5f2cd73dbd9d65b46875b363a9a145906ab07a0e2fdd06fff45414",
     "v1.0.0rc7-all": "3eebf817d3f3cc05101fa7667862d81a3809839ea2980e0a4877b500cf844290",
@@ -145,6 +146,43 @@ def test_effect_without_a_period_becomes_uncertain_if_a_release_started_it_a_day
     with journal.open(location, readonly=True) as j:
         uncertain = [record for record in j.effects(phase="uncertain") if "bare-old" in str(record.key)]
     assert len(uncertain) == len(payments) == 6
+
+
+def finish_without_edits(fixture: Fixture, work: Path, request: pytest.FixtureRequest) -> tuple[list[Any], Any]:
+    """Let the release's own program finish, and return the provider's requests and the report."""
+    location = new_location(fixture, work, request)
+    fixture.load(location, work)
+    program = shutil.copytree(RELEASES / fixture.release / "program", work / "program")
+    run_program(program, "finish", fixture.name, location, work)
+    return requests_in((work / "provider.jsonl").read_bytes()), json.loads((work / "report.json").read_text())
+
+
+def test_interrupted_intent_that_declares_nothing_becomes_uncertain_if_the_program_is_unchanged(
+    store: str, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    fixture = Fixture("v1.0.0-undeclared", "undeclared", store)
+
+    requests, report = finish_without_edits(fixture, tmp_path, request)
+
+    # Only the payment that had raised `NotPerformed` is sent again.
+    old_requests = requests_in(fixture.read("provider.jsonl"))
+    assert [each["what"] for each in requests if each not in old_requests] == ["pay refused", "ship refused"]
+    assert len(requests) == len(old_requests) + 2
+    in_doubt = ("response-lost", "request-lost", "killed-before", "killed-after")
+    assert report["result"] == {"refused": None} | dict.fromkeys(in_doubt, "uncertain")
+    for fault in in_doubt:
+        assert report["after"]["effects"][str((fault, 1, "order", "pay"))] == "uncertain"
+
+
+def test_on_unresolved_still_retries_an_interrupted_intent_if_the_program_is_unchanged(
+    store: str, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    fixture = Fixture("v1.0.0-undeclared", "with_policy", store)
+
+    requests, report = finish_without_edits(fixture, tmp_path, request)
+
+    assert requests == requests_in(fixture.read("provider-finished.jsonl"))
+    assert report == fixture.report()
 
 
 def test_unsent_intent_that_a_release_committed_with_the_previous_event_runs_once(
