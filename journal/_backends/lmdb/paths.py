@@ -88,6 +88,15 @@ def unsupported(directory: str, found: str) -> UnsupportedFormatError:
     return UnsupportedFormatError(directory, found, FORMAT_VERSION)
 
 
+def missing_journal(directory: str) -> FileNotFoundError:
+    """Return the error for a directory that is missing or empty."""
+    message = (
+        "no journal found. Check the path, the working directory, and that the journal's volume is mounted. "
+        "If this service has never had a journal, create one with `journal init PATH`"
+    )
+    return FileNotFoundError(errno.ENOENT, message, directory)
+
+
 def identity_of(path: str) -> tuple[int, int]:
     """Return a file's device and inode."""
     status = os.stat(path)

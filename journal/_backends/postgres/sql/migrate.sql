@@ -1,4 +1,4 @@
--- Create a journal, or replace the routines and views of an earlier release. Other processes may go on writing.
+-- Install this release's routines and views in a journal. Other processes may go on writing.
 DO $migrate$
 DECLARE
     is_new boolean := to_regclass(':schema.header') IS NULL;
@@ -6,18 +6,7 @@ DECLARE
     routine record;
     holder record;
 BEGIN
-    IF is_new THEN
-        -- CREATE SCHEMA IF NOT EXISTS would need the CREATE privilege on the database even if the schema exists.
-        IF to_regnamespace(':schema') IS NULL THEN
-            CREATE SCHEMA :schema;
-        END IF;
-        SET LOCAL search_path = :schema, pg_temp;
-        EXECUTE $tables$
-{tables}
-        $tables$;
-        SET LOCAL search_path = pg_catalog, pg_temp;
-    END IF;
-
+{first_step}
     IF (SELECT format_version FROM :schema.header) <> {format_version} THEN
         RAISE 'the journal does not have format {format_version}; run `journal store migrate` without --sql for details';
     END IF;
