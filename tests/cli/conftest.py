@@ -16,7 +16,7 @@ from tests.support.incident import Invoices
 
 @pytest.fixture
 def path(tmp_path: Path) -> Path:
-    with journal.open(tmp_path / "journal") as j:
+    with journal.open(tmp_path / "journal", create=True) as j:
         fill(j)
     return tmp_path / "journal"
 

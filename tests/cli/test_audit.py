@@ -41,7 +41,7 @@ def standard_logger(path: Path) -> Any:
 def logged(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[Path, Path]:
     log = tmp_path / "log.jsonl"
     make: Callable[[Path], Any] = request.param
-    with journal.open(tmp_path / "journal", logger=make(log)) as j:
+    with journal.open(tmp_path / "journal", create=True, logger=make(log)) as j:
         fill(j)
     return tmp_path / "journal", log
 
@@ -49,7 +49,7 @@ def logged(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[Path, Path]:
 @pytest.mark.slow
 def test_log_of_pruned_effects_matches_and_the_journal_exports(tmp_path: Path) -> None:
     path, log = tmp_path / "journal", tmp_path / "log.jsonl"
-    with journal.open(path, logger=json_logger(log)) as j:
+    with journal.open(path, create=True, logger=json_logger(log)) as j:
         j.append("orders", 1, op_id="1")
         j.step("quote", lambda: 1)
         j.effect("mail", run=lambda: "sent", request="bob")
@@ -64,7 +64,7 @@ def test_log_of_pruned_effects_matches_and_the_journal_exports(tmp_path: Path) -
 
 def test_log_of_erased_events_and_effects_matches(tmp_path: Path) -> None:
     path, log = tmp_path / "journal", tmp_path / "log.jsonl"
-    with journal.open(path, logger=json_logger(log)) as j:
+    with journal.open(path, create=True, logger=json_logger(log)) as j:
         j.append("a", 1, op_id="1")
         j.effect(("mail", "bob"), run=lambda: "sent", request="bob")
         j.admin.erase_effect(("mail", "bob"), **BY)
@@ -80,7 +80,7 @@ def order_twice(tx: journal.Transaction) -> None:
 
 def test_command_is_logged_audited_and_shown(tmp_path: Path) -> None:
     path, log = tmp_path / "journal", tmp_path / "log.jsonl"
-    with journal.open(path, logger=json_logger(log)) as j:
+    with journal.open(path, create=True, logger=json_logger(log)) as j:
         j.execute(order_twice, key="r1")
 
     line = json.loads(log.read_text().splitlines()[-1])
@@ -94,7 +94,7 @@ def test_command_is_logged_audited_and_shown(tmp_path: Path) -> None:
 @pytest.mark.parametrize("later_events", [0, 1])
 def test_line_of_a_record_that_a_restore_has_lost_is_reported(tmp_path: Path, later_events: int) -> None:
     backup, log = tmp_path / "backup", tmp_path / "log.jsonl"
-    with journal.open(tmp_path / "journal", logger=json_logger(log)) as j:
+    with journal.open(tmp_path / "journal", create=True, logger=json_logger(log)) as j:
         j.append("s", 1, op_id="kept")
         j.store.backup(backup)
         j.append("s", 1, op_id="lost")
@@ -109,7 +109,7 @@ def test_line_of_a_record_that_a_restore_has_lost_is_reported(tmp_path: Path, la
 
 def test_warning_about_an_old_event_does_not_require_the_old_lines(tmp_path: Path) -> None:
     path, log = tmp_path / "journal", tmp_path / "log.jsonl"
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         j.append_all("s", [("first", 1), ("second", 2)])
     with journal.open(path, logger=json_logger(log)) as j:
         assert j.recover(0, intents=lambda event: [journal.Intent(event.op_id, run=lambda: 1 / 0)]).stopped
@@ -141,7 +141,7 @@ def test_overtaken_effect_matches_its_intent(tmp_path: Path) -> None:
         return "msg-1"
 
     log = tmp_path / "log.jsonl"
-    with journal.open(tmp_path / "journal", logger=json_logger(log)) as j:
+    with journal.open(tmp_path / "journal", create=True, logger=json_logger(log)) as j:
         j.effect("mail-7", run=send, reconcile=lambda: None)
 
     assert "effect_overtaken" in log.read_text()
@@ -207,7 +207,7 @@ def test_log_format_is_read_or_explained(tmp_path: Path, form: str, message: str
     handler.setFormatter(logging.Formatter(form))
     logger = logging.Logger("journal-in-text")  # noqa: LOG001 - not shared with other tests
     logger.addHandler(handler)
-    with journal.open(tmp_path / "journal", logger=logger) as j:
+    with journal.open(tmp_path / "journal", create=True, logger=logger) as j:
         j.append("orders", 1, op_id="1")
 
     result = run("audit", "logs", tmp_path / "journal", tmp_path / "log")
@@ -243,7 +243,7 @@ def write_every_record_kind(j: journal.Journal) -> None:
 @pytest.mark.slow
 def test_changing_any_logged_field_is_detected(tmp_path: Path) -> None:
     path, log = tmp_path / "journal", tmp_path / "log.jsonl"
-    with journal.open(path, logger=json_logger(log)) as j:
+    with journal.open(path, create=True, logger=json_logger(log)) as j:
         write_every_record_kind(j)
     lines = [json.loads(line) for line in log.read_text().splitlines()]
     failed_reconcile = {"event": "effect_unresolved", "reason": "reconcile-failed"}
@@ -273,7 +273,7 @@ def test_changing_any_logged_field_is_detected(tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_removing_any_inner_line_is_detected(tmp_path: Path) -> None:
     path, log = tmp_path / "journal", tmp_path / "log.jsonl"
-    with journal.open(path, logger=json_logger(log)) as j:
+    with journal.open(path, create=True, logger=json_logger(log)) as j:
         write_every_record_kind(j)
     lines = [line for line in log.read_text().splitlines(keepends=True) if '"kind"' in line]
 
@@ -285,7 +285,7 @@ def test_removing_any_inner_line_is_detected(tmp_path: Path) -> None:
 @pytest.fixture
 def orders(tmp_path: Path) -> tuple[Path, Path]:
     log = tmp_path / "log.jsonl"
-    journal.open(tmp_path / "journal").close()  # The log then has only one line for each event.
+    journal.open(tmp_path / "journal", create=True).close()  # The log then has only one line for each event.
     with journal.open(tmp_path / "journal", logger=json_logger(log)) as j:
         for op_id in "abc":
             j.append("orders", 1, op_id=op_id, actor="ann")
@@ -381,7 +381,7 @@ def test_quoted_message_passes_unless_it_is_cut_or_covers_nothing(tmp_path: Path
     handler.setFormatter(logging.Formatter('level=%(levelname)s msg="%(message)s"'))
     logger = logging.Logger("journal-in-quotes")  # noqa: LOG001 - not shared with other tests
     logger.addHandler(handler)
-    with journal.open(path, logger=logger) as j:
+    with journal.open(path, create=True, logger=logger) as j:
         logger.info("started journal_id=%s", j.journal_id)
         j.effect(j.append("orders", 1, op_id="1").effect_key("mail"), run=lambda: "sent")
     assert run("audit", "logs", path, log, "--complete").exit_code == 0
@@ -395,7 +395,7 @@ def test_quoted_message_passes_unless_it_is_cut_or_covers_nothing(tmp_path: Path
 
 def test_log_with_ids_from_metadata_matches(tmp_path: Path) -> None:
     path, log = tmp_path / "journal", tmp_path / "log.jsonl"
-    with journal.open(path, logger=standard_logger(log)) as j:
+    with journal.open(path, create=True, logger=standard_logger(log)) as j:
         j.append("orders", 1, op_id="1", metadata={"correlation_id": "x' position=9\njournal_id='y"})
         j.recover(0, intents=lambda event: [journal.Intent("mail", run=lambda: None)])
 

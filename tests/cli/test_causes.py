@@ -73,7 +73,7 @@ def test_incident_with_four_causes_is_cleared_by_the_printed_commands(tmp_path: 
     "cause,other", [("reset", "reset after sending"), ("HTTP 503", "HTTP 504"), ("code=20003", "code=21211")]
 )
 def test_printed_command_spares_a_similar_cause(tmp_path: Path, cause: str, other: str) -> None:
-    with journal.open(tmp_path) as j:
+    with journal.open(tmp_path, create=True) as j:
         fail_events(j, {"1": cause, "2": cause, "3": other})
 
     paste(tmp_path, f"    OSError: {cause}\n", "resolve", "yes\nchecked\nnull\n" * 3)
@@ -85,7 +85,7 @@ def test_printed_command_spares_a_similar_cause(tmp_path: Path, cause: str, othe
 @pytest.mark.parametrize("key", ["mail-1", "-1"])
 def test_command_for_a_stuck_consumer_asks_only_about_its_effect(tmp_path: Path, key: str) -> None:
     send = partial(fail, "no answer")
-    with journal.open(tmp_path) as j:
+    with journal.open(tmp_path, create=True) as j:
         j.append("orders", 1, op_id="1")
         for _ in range(2):
             j.recover(0, intents=lambda _: [journal.Intent(key, run=send, reconcile=not_found)])

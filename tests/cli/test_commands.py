@@ -32,7 +32,7 @@ def test_log_prints_one_line_per_record(path: Path) -> None:
 
 
 def test_log_prints_operations_as_json(tmp_path: Path) -> None:
-    with journal.open(tmp_path / "journal") as j:
+    with journal.open(tmp_path / "journal", create=True) as j:
         j.append("orders", {"note": "\x1b[2Jhi", "paid": True}, op_id="order-1")
 
     line = run("log", tmp_path / "journal").stdout
@@ -80,7 +80,7 @@ def test_effects_filters_by_phase_and_key(path: Path) -> None:
 
 def test_long_key_stays_whole_and_does_not_widen_other_rows(tmp_path: Path) -> None:
     ordinary = ("orders", 123_456, "0b8f1c52-3f0e-4f0e-9a53-0d6f3a1c7e11", "charge")
-    with journal.open(tmp_path / "journal") as j:
+    with journal.open(tmp_path / "journal", create=True) as j:
         j.append("s" * 200, 1, op_id="1")
         j.run_effect("k" * 1_000, lambda: 1)
         j.run_effect(ordinary, lambda: 1)
@@ -122,7 +122,7 @@ def test_show_prints_one_line_per_event(path: Path) -> None:
 
 def test_show_does_not_wrap_long_keys(tmp_path: Path) -> None:
     key = "mail-" + "7" * 200
-    with journal.open(tmp_path / "journal") as j:
+    with journal.open(tmp_path / "journal", create=True) as j:
         j.run_effect(key, lambda: None)
 
     assert key in run("show", tmp_path / "journal", key).stdout
@@ -170,7 +170,7 @@ def test_formatted_key_parses_to_the_same_key(key: Key, text: str) -> None:
 
 @pytest.mark.parametrize("key", ["refund-7", "-x", "[draft] 7", '"', ("mail", -1), "ü\x1b"])
 def test_key_from_json_output_is_a_valid_argument(tmp_path: Path, key: Key) -> None:
-    with journal.open(tmp_path / "journal") as j, pytest.raises(journal.EffectUnresolvedError):
+    with journal.open(tmp_path / "journal", create=True) as j, pytest.raises(journal.EffectUnresolvedError):
         j.effect(key, run=lambda: 1 / 0, reconcile=not_found)
     path = tmp_path / "journal"
     (record,) = run_json("effects", path)
@@ -202,7 +202,7 @@ def test_malformed_key_error_suggests_valid_quoting(path: Path) -> None:
 
 @pytest.mark.parametrize("name", ["web\x1b[5m", '"', "-x", "[1]"])
 def test_printed_stream_name_is_a_valid_argument(tmp_path: Path, name: str) -> None:
-    with journal.open(tmp_path / "journal") as j:
+    with journal.open(tmp_path / "journal", create=True) as j:
         j.append(name, 1, op_id="1")
         j.save_cursor(name, 0)
     printed = run("store", "stats", tmp_path / "journal", "--streams").stdout.splitlines()[1].split()[0]
@@ -220,7 +220,7 @@ def test_control_characters_in_records_are_escaped(tmp_path: Path) -> None:
     def answer() -> None:
         raise TimeoutError(hostile)
 
-    with journal.open(tmp_path / "journal") as j:
+    with journal.open(tmp_path / "journal", create=True) as j:
         j.append(hostile, hostile, op_id=hostile, actor=hostile)
         with pytest.raises(journal.EffectUnresolvedError):
             j.effect(hostile, run=answer, reconcile=not_found)
@@ -245,7 +245,7 @@ def test_control_characters_in_records_are_escaped(tmp_path: Path) -> None:
 def test_control_characters_in_arguments_are_escaped(tmp_path: Path) -> None:
     hostile = "\x1b[5m\n\x9b1A"
     path, copy, log = (tmp_path / f"{name}{hostile}" for name in ("journal", "copy", "log"))
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         j.append(hostile, 1, op_id="1")
         j.run_effect(hostile, lambda: 1)
     log.write_text(log_line(path, 9))
@@ -484,7 +484,7 @@ def test_value_may_start_with_a_hyphen(path: Path, reason: list[str]) -> None:
 
 
 def test_corrupt_cursor_is_deleted_with_force(tmp_path: Path) -> None:
-    with journal.open(tmp_path) as j:
+    with journal.open(tmp_path, create=True) as j:
         j.save_cursor("mail", 0)
     (row,) = [key + value for key, value in read_rows(tmp_path).items() if key.startswith(CURSORS)]
     flip(tmp_path, row, -1)
@@ -496,7 +496,7 @@ def test_corrupt_cursor_is_deleted_with_force(tmp_path: Path) -> None:
 
 
 def test_cursor_with_a_corrupt_name_is_not_reported_as_deleted(tmp_path: Path) -> None:
-    with journal.open(tmp_path) as j:
+    with journal.open(tmp_path, create=True) as j:
         j.save_cursor("mail", 0)
     (row,) = [key + value for key, value in read_rows(tmp_path).items() if key.startswith(CURSORS)]
     flip(tmp_path, row, len(CURSORS))

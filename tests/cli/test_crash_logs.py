@@ -18,7 +18,7 @@ path = sys.argv[1]
 logging.basicConfig(filename=f"{path}.log", level="INFO")
 charge = journal.Intent("charge", run=lambda: os._exit(9), reconcile=lambda: "charge-1")
 
-with journal.open(path, uncertain_after_grace=True) as j:
+with journal.open(path, create=True, uncertain_after_grace=True) as j:
     j.append("orders", 7, op_id="7")
     j.recover("payments", intents=lambda event: [charge])
 """

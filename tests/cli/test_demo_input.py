@@ -46,7 +46,7 @@ def test_empty_file_is_rejected(tmp_path: Path, option: str, message: str) -> No
 
 
 def test_journal_with_records_or_in_memory_is_rejected(tmp_path: Path) -> None:
-    with journal.open(tmp_path / "journal") as j:
+    with journal.open(tmp_path / "journal", create=True) as j:
         j.append("orders", {}, op_id="1")
 
         assert [run("demo", "--journal", location).exit_code for location in (j.path, ":memory:")] == [2, 2]

@@ -26,7 +26,7 @@ def test_effect_is_found_by_its_idempotency_key_or_whole_words_of_its_result(
         sent_keys.append(journal.current_attempt().idempotency_key)
         raise TimeoutError
 
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         for number in range(12):
             j.effect(("pay", number), run=Stub({"reference": f"TR-{number}", "bank": "Nord"}))
         j.effect("letter", run=Stub('Sent to\nJürgen "Joe" Groß'))

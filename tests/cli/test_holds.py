@@ -21,7 +21,7 @@ NAMES = ["bob", "--give-up", "it's $(a) `b`", '"quoted"', '["a",1]', "new\nline"
 @pytest.fixture
 def live(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Journal]:
     monkeypatch.chdir(tmp_path)
-    with journal.open("live", grace=0, logger=json_logger(LOG)) as j:
+    with journal.open("live", create=True, grace=0, logger=json_logger(LOG)) as j:
         yield j
 
 

@@ -123,7 +123,7 @@ def test_long_lists_are_shortened_unless_full(invoices: Invoices, command: Comma
 @pytest.mark.postgres
 @pytest.mark.slow
 def test_status_names_the_process_of_a_running_effect(postgres_url: str) -> None:
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         output = j.run_effect("charge", lambda: run("status", postgres_url).stdout)
 
     assert re.search(rf"Oldest running effect\n +Effect: +charge\n.*\n +Process: .*:{os.getpid()}", output)

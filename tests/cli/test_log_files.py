@@ -34,7 +34,7 @@ def log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> bytes:
     logger = logging.Logger("shop", logging.INFO)  # noqa: LOG001 - no other test may share it
     with contextlib.closing(logging.FileHandler(ORIGINAL, encoding="utf-8")) as handler:
         logger.addHandler(handler)
-        with journal.open("live", logger=logger) as j:
+        with journal.open("live", create=True, logger=logger) as j:
             j.store.backup("copy")
             j.effect(KEY, run=lambda: "sent")
     return ORIGINAL.read_bytes()

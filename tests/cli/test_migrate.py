@@ -16,9 +16,9 @@ def test_create_option_makes_a_local_journal_once(tmp_path: Path) -> None:
     path = tmp_path / "shop.journal"
 
     assert "was created" in run("store", "migrate", "--create", path).output
-    with journal.open(path, create=False) as j:
+    with journal.open(path) as j:
         j.append("orders", 1, op_id="1")
 
     assert "already has" in run("store", "migrate", "--create", path).output
-    with journal.open(path, create=False) as j:
+    with journal.open(path) as j:
         assert j.sequence("orders") == 1

@@ -145,11 +145,11 @@ def test_missing_volume_is_refused_and_the_advice_makes_an_unconfirmed_copy() ->
 def test_restart_with_both_volumes_missing_creates_no_journal() -> None:
     SHOP.mkdir()
 
-    with pytest.raises(FileNotFoundError, match="migrate --create"):
+    with pytest.raises(FileNotFoundError, match="journal init"):
         journal.open(SHOP, mirror=MIRROR)
 
     assert contents(SHOP) == contents(MIRROR) == {}
-    succeed("store", "migrate", "--create", SHOP)
+    succeed("init", SHOP)
     journal.open(SHOP, mirror=MIRROR).close()
 
 
@@ -296,7 +296,7 @@ def test_copy_of_the_journal_never_changes_the_mirror() -> None:
 @pytest.mark.slow
 def test_rehearsal_with_the_paths_of_production_cannot_use_its_mirror(service: Interpreter) -> None:
     sell("book")
-    service.run("j = journal.open(path)")
+    service.run("j = journal.open(path, create=True)")
     before = contents(MIRROR)
     unmount(SHOP)  # The container has its own volume at this path.
 

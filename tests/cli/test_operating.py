@@ -145,7 +145,7 @@ def test_path_overrides_the_environment(path: Path, monkeypatch: pytest.MonkeyPa
 
 def test_new_directory_overrides_the_environment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("JOURNAL_URL", str(tmp_path / "elsewhere"))
-    assert run("store", "migrate", "--create", tmp_path / "new").exit_code == 0
+    assert run("init", tmp_path / "new").exit_code == 0
     assert run("status", tmp_path / "new").exit_code == 0
 
 

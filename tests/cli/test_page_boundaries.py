@@ -18,7 +18,7 @@ def empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_every_lost_event_is_listed_and_no_lost_effect_is_repeated() -> None:
-    with journal.open("live", logger=json_logger(Path("old.log"))) as j:
+    with journal.open("live", create=True, logger=json_logger(Path("old.log"))) as j:
         j.store.backup("copy")
         for name in NAMES:
             j.append("orders", name, op_id=name)
@@ -39,7 +39,7 @@ def test_mirror_of_an_existing_journal_has_every_row(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr("journal._backends.lmdb.mirror.writer.COPY_STEP_BYTES", 300)
     monkeypatch.setattr("journal._backends.lmdb.mirror.writer._COPY_ROWS", 2)
     Path("mirror").mkdir()
-    with journal.open("live") as j:
+    with journal.open("live", create=True) as j:
         j.append_all("orders", [(name, name) for name in NAMES])
 
     journal.open("live", mirror="mirror").close()

@@ -25,7 +25,7 @@ SUBSTITUTES: dict[str, Callable[[Path], None]] = {
     "directory": Path.mkdir,
 }
 USES: dict[str, Callable[[], object]] = {
-    "open": lambda: journal.open(RECEIVED),
+    "open": lambda: journal.open(RECEIVED, create=True),
     "open for reading": lambda: journal.open(RECEIVED, readonly=True),
     "verify": lambda: journal.verify(RECEIVED),
     "restore": lambda: journal.restore(RECEIVED, "copy"),
@@ -36,7 +36,7 @@ USES: dict[str, Callable[[], object]] = {
 def _backup(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     NOTES.write_text("precious")
-    with journal.open("live") as j:
+    with journal.open("live", create=True) as j:
         j.append("orders", 1, op_id="1")
         j.store.backup(RECEIVED)
 

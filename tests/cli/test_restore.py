@@ -37,7 +37,9 @@ def live(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Mon
     logger = logging.Logger("old", logging.INFO)  # noqa: LOG001 - no other test may share it
     with contextlib.closing(logging.FileHandler(LOG)) as handler:
         logger.addHandler(handler)
-        with journal.open("live", grace=0, logger=logger if request.param == "text" else json_logger(LOG)) as j:
+        with journal.open(
+            "live", create=True, grace=0, logger=logger if request.param == "text" else json_logger(LOG)
+        ) as j:
             yield j
 
 
@@ -714,7 +716,7 @@ def test_logs_are_listed_and_applied_on_postgres(live: Journal, postgres_url: st
     run_json(*command, "--reason", "disk failure")
 
     assert (lost["lost"], lost["op_id"]) == ("event", "7")
-    with journal.open(postgres_url, grace=0) as j:
+    with journal.open(postgres_url, create=True, grace=0) as j:
         assert isinstance(j.effect("mail-17", run=lambda: "sent again"), journal.Uncertain)
 
 
@@ -724,7 +726,7 @@ def test_location_in_the_line_of_a_creation_is_not_taken_for_a_record(tmp_path: 
     logger = logging.Logger("service", logging.INFO)  # noqa: LOG001 - no other test may share it
     with contextlib.closing(logging.FileHandler(log)) as handler:
         logger.addHandler(handler)
-        with journal.open(tmp_path / name, logger=logger) as j:
+        with journal.open(tmp_path / name, create=True, logger=logger) as j:
             j.store.backup(tmp_path / "copy")
             j.effect("mail-17", run=lambda: "sent")
 

@@ -37,7 +37,7 @@ class Shop:
 
     def __init__(self, location: str, log: Path) -> None:
         self.charges: list[str] = []
-        self.open = partial(journal.open, location, state=SEATS, logger=json_logger(log))
+        self.open = partial(journal.open, location, create=True, state=SEATS, logger=json_logger(log))
 
     def take_orders(self) -> None:
         with self.open() as j, contextlib.suppress(journal.Refused, JournalBusyError):

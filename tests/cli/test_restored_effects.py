@@ -22,7 +22,7 @@ def copy(request: pytest.FixtureRequest, tmp_path: Path) -> str:
 @pytest.fixture
 def live(tmp_path: Path, copy: str) -> Iterator[Journal]:
     """Provide a journal whose empty backup has been restored to `copy`."""
-    with journal.open(tmp_path / "live", logger=json_logger(tmp_path / "old.log")) as j:
+    with journal.open(tmp_path / "live", create=True, logger=json_logger(tmp_path / "old.log")) as j:
         j.store.backup(tmp_path / "backup")
         journal.restore(tmp_path / "backup", copy)
         yield j

@@ -11,7 +11,7 @@ from tests.support.tenants import ExpiredError, Tenants
 
 
 def test_log_prints_the_latest_events_of_a_stream(tmp_path: Path) -> None:
-    with journal.open(tmp_path) as j:
+    with journal.open(tmp_path, create=True) as j:
         for number in range(6):
             j.append("bob" if number % 2 else "ann", number, op_id=str(number), metadata={"via": "web"})
     expected = run_json("log", tmp_path)[2::2]
@@ -35,14 +35,14 @@ def test_log_follows_one_stream(postgres_url: str, monkeypatch: pytest.MonkeyPat
 
     monkeypatch.setattr(journal.Journal, "_wait", append_while_waiting)
     monkeypatch.setattr("journal._support.processes.exit_on_broken_pipe", lambda: None)
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         j.append_all("ann", [("a", 1), ("b", 2)])
         printed = run_json("log", postgres_url, "--stream", "ann", "--last", 1, "--follow", "--limit", 2)
     assert [each["position"] for each in printed] == [2, 4]
 
 
 def test_show_names_the_stream_of_each_event(tmp_path: Path) -> None:
-    with journal.open(tmp_path) as j:
+    with journal.open(tmp_path, create=True) as j:
         j.append("ann", -5, op_id="t1")
         j.append("bob", 5, op_id="t1")
     first, second = run("show", tmp_path, "t1").output.splitlines()
@@ -51,7 +51,7 @@ def test_show_names_the_stream_of_each_event(tmp_path: Path) -> None:
 
 
 def test_resend_after_a_cancellation_needs_out_of_order(tmp_path: Path) -> None:
-    with journal.open(tmp_path) as j:
+    with journal.open(tmp_path, create=True) as j:
         tenants = Tenants(j)
         tenants.errors["ann-order"] = ExpiredError()
         tenants.append("ann-order", "ann-cancel")
@@ -67,7 +67,7 @@ def test_resend_after_a_cancellation_needs_out_of_order(tmp_path: Path) -> None:
 
 
 def test_show_prints_the_latest_events_of_a_stream(tmp_path: Path) -> None:
-    with journal.open(tmp_path) as j:
+    with journal.open(tmp_path, create=True) as j:
         j.append_all("ann", [(f"order-{number}", number) for number in range(25)])
         j.store.compact("bob", j.append("bob", 0, op_id="compacted").position)
 
@@ -82,7 +82,7 @@ def test_show_prints_the_latest_events_of_a_stream(tmp_path: Path) -> None:
 
 
 def test_json_has_times_in_rfc_3339(tmp_path: Path) -> None:
-    with journal.open(tmp_path, clock=lambda: 1_700_000_000_123_456_789) as j:
+    with journal.open(tmp_path, create=True, clock=lambda: 1_700_000_000_123_456_789) as j:
         j.append("ann", 1, op_id="1")
         j.schedule("ann", 2, op_id="2", after=timedelta(days=36_500))
         j.run_effect("mail", lambda: "sent")

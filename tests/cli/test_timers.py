@@ -98,7 +98,7 @@ def test_held_timer_fires_after_the_printed_command(location: str, days_ago: int
     "table, title, fired", [(PENDING_TIMERS, "queue of timers is damaged", 1), (TIMER_LISTS, "Unreadable", 0)]
 )
 def test_printed_command_repairs_a_damaged_row(location: str, table: bytes, title: str, fired: int) -> None:
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         set_expiry(j, "order", seconds=-1)
         (row,) = scan_all(j._store, table)
         commit(j, rows=[(row.key, b"\xc1")])
@@ -111,7 +111,7 @@ def test_printed_command_repairs_a_damaged_row(location: str, table: bytes, titl
 
 
 def test_show_lists_timers_with_commands_that_cancel_them(location: str) -> None:
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         for stream in HOSTILE_NAMES:
             set_expiry(j, stream, days=1)
             j.cron(stream, "report", "30 2 * * *", "Europe/Berlin", name=stream)
@@ -127,7 +127,7 @@ def test_show_lists_timers_with_commands_that_cancel_them(location: str) -> None
 
 
 def test_show_has_both_if_a_stream_is_named_like_an_event(location: str) -> None:
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         j.append("order", "placed", op_id="order")
         j.schedule("order", "expired", op_id="expiry", after=timedelta(days=1))
 
@@ -138,7 +138,7 @@ def test_show_has_both_if_a_stream_is_named_like_an_event(location: str) -> None
 
 
 def test_cancellation_takes_only_the_timer_that_it_names(location: str, tmp_path: Path) -> None:
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         for op_id, name in ("old", "expiry"), ("new", "expiry"), ("other", "reminder"):
             j.schedule("order", op_id, op_id=op_id, name=name, after=timedelta(days=1))
     options = ("--reason", "paid by phone", "--actor", "ana", "--log", tmp_path / "log")
@@ -165,7 +165,7 @@ def test_lost_changes_to_timers_are_listed_until_they_are_repeated(
     location: str, new_journal_location: Callable[[], str], tmp_path: Path, logger: Any
 ) -> None:
     logs = [tmp_path / "operator.log", tmp_path / "service.log"]
-    with journal.open(location, logger=logger) as j:
+    with journal.open(location, create=True, logger=logger) as j:
         set_expiry(j, "ann", seconds=-1)
         set_expiry(j, "bob", days=1)
         j.store.backup(tmp_path / "backup")

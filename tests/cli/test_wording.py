@@ -31,7 +31,7 @@ def logged_failures(log: Path) -> list[dict[str, Any]]:
 
 def test_status_gives_the_end_of_a_grace_period(new_journal_location: Callable[[], str]) -> None:
     clock = ManualClock(datetime(2030, 1, 1, 12, tzinfo=UTC))
-    with journal.open(new_journal_location(), clock=clock) as j:
+    with journal.open(new_journal_location(), create=True, clock=clock) as j:
         j.append("orders", 1, op_id="a")
         j.recover("charges", intents=unanswered_charge)
         assert "The grace period ends at 2030-01-01 12:10:00 UTC." in str(j.admin.status().cursors[0].advice)
@@ -42,7 +42,7 @@ def test_status_gives_the_end_of_a_grace_period(new_journal_location: Callable[[
 
 def test_status_keeps_the_last_error_while_recover_tries_again(new_journal_location: Callable[[], str]) -> None:
     shown = []
-    with journal.open(new_journal_location()) as j:
+    with journal.open(new_journal_location(), create=True) as j:
 
         def mail() -> None:
             shown.append(j.admin.status().cursors[0].error)
@@ -58,7 +58,7 @@ def test_status_keeps_the_last_error_while_recover_tries_again(new_journal_locat
 @pytest.mark.parametrize("concurrency", [1, 2])
 def test_wait_for_a_grace_period_logs_no_traceback(tmp_path: Path, concurrency: int) -> None:
     log = tmp_path / "log"
-    with journal.open(tmp_path / "journal", logger=json_logger(log)) as j:
+    with journal.open(tmp_path / "journal", create=True, logger=json_logger(log)) as j:
         j.append("orders", 1, op_id="a")
         with j.consumer("charges", intents=unanswered_charge, start="beginning", retry=EAGER, concurrency=concurrency):
             wait_until(lambda: len(logged_failures(log)) >= 2)
@@ -70,7 +70,7 @@ def test_wait_for_a_grace_period_logs_no_traceback(tmp_path: Path, concurrency: 
 
 def test_wait_for_a_confirmation_logs_no_traceback(tmp_path: Path) -> None:
     log = tmp_path / "log"
-    with journal.open(tmp_path / "journal") as j:
+    with journal.open(tmp_path / "journal", create=True) as j:
         j.append("orders", 1, op_id="a")
         j.store.backup(tmp_path / "backup")
     assert run("store", "restore", tmp_path / "backup", tmp_path / "restored").exit_code == 0
@@ -87,7 +87,7 @@ def test_wait_for_a_confirmation_logs_no_traceback(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("command", [["effects"], ["log"], ["show", "mail"]], ids=" ".join)
 def test_effect_without_a_lookup_is_not_shown_as_reconciled(tmp_path: Path, command: list[str]) -> None:
-    with journal.open(tmp_path) as j:
+    with journal.open(tmp_path, create=True) as j:
         with pytest.raises(journal.EffectUnresolvedError):
             j.effect("mail", run=Stub(TimeoutError()))
         j.effect("mail", run=Stub(None))
@@ -109,7 +109,7 @@ def test_resolution_warns_that_another_event_can_send_the_effect(new_journal_loc
 
         yield Intent("wage", pay, idempotent=False, permanent=PermissionError)
 
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         j.append("wages", 1, op_id="first")
         j.recover("wages", intents=intents)
     answer = run("resolve", location, "wage", "--not-performed", "closed", "--reason", "checked")
@@ -122,7 +122,7 @@ def test_resolution_warns_that_another_event_can_send_the_effect(new_journal_loc
 
 
 def test_status_gives_no_all_clear_after_a_permanent_failure_and_lists_that_consumer_first(tmp_path: Path) -> None:
-    with journal.open(tmp_path) as j:
+    with journal.open(tmp_path, create=True) as j:
         Payouts(j).refuse("ann")
         for number in range(10):
             j.recover(f"healthy-{number}", intents=lambda _: [], start="end")

@@ -194,7 +194,7 @@ def path(request: pytest.FixtureRequest, tmp_path: Path) -> Any:
 
 @pytest.fixture
 def open_journal(facade: Facade, path: Path, clock: Clock) -> Iterator[Callable[..., Journal]]:
-    """Return a function that opens a journal, at `path` and without a grace period by default.
+    """Return a function that opens or creates a journal, at `path` and without a grace period by default.
 
     All handles are closed after the test.
     """
@@ -202,7 +202,8 @@ def open_journal(facade: Facade, path: Path, clock: Clock) -> Iterator[Callable[
 
     def open_one(directory: Path | str | None = None, **options: Any) -> Journal:
         handle = facade.open(
-            path if directory in (None, path) else Path(directory or ""), **{"clock": clock, "grace": 0, **options}
+            path if directory in (None, path) else Path(directory or ""),
+            **{"create": True, "clock": clock, "grace": 0, **options},
         )
         opened.append(handle)
         return handle

@@ -47,7 +47,7 @@ def test_cancelled_end_of_block_still_waits_for_effects_and_closes(path: Path) -
             return "sent"
 
         with pytest.raises(TimeoutError):
-            async with asyncio.timeout(None) as timeout, journal.open_async(path) as a:
+            async with asyncio.timeout(None) as timeout, journal.open_async(path, create=True) as a:
                 effect = spawn(a.run_effect("k", send))
                 await started.wait()
                 timeout.reschedule(0)
@@ -66,7 +66,7 @@ def test_cancelled_end_of_block_still_waits_for_effects_and_closes(path: Path) -
 def test_run_continues_after_caller_is_cancelled(path: Path, style: str) -> None:
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             blocker = AsyncBlockingStub(style)
             owner = spawn(a.effect("k", run=blocker.run, reconcile=unused()))
             await blocker.wait_until_entered()
@@ -86,7 +86,7 @@ def test_run_continues_after_caller_is_cancelled(path: Path, style: str) -> None
 def test_close_waits_for_run_of_cancelled_caller(path: Path, style: str) -> None:
 
     async def main() -> None:
-        a = await journal.open_async(path)
+        a = await journal.open_async(path, create=True)
         blocker = AsyncBlockingStub(style)
         owner = spawn(a.effect("k", run=blocker.run, reconcile=unused()))
         await blocker.wait_until_entered()
@@ -106,7 +106,7 @@ def test_close_waits_for_run_of_cancelled_caller(path: Path, style: str) -> None
 def test_cancelling_waiter_does_not_affect_other_callers(path: Path, style: str) -> None:
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             blocker = AsyncBlockingStub(style)
             owner, cancelled_waiter, waiter = (spawn(a.run_effect("k", blocker.run)) for _ in range(3))
             await blocker.wait_until_entered()
@@ -123,7 +123,7 @@ def test_cancelling_waiter_does_not_affect_other_callers(path: Path, style: str)
 def test_thread_gets_outcome_after_owning_task_is_cancelled(path: Path, style: str) -> None:
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             blocker = AsyncBlockingStub(style)
             owner = spawn(a.effect("k", run=blocker.run, reconcile=unused()))
             await blocker.wait_until_entered()
@@ -141,7 +141,7 @@ def test_thread_gets_outcome_after_owning_task_is_cancelled(path: Path, style: s
 def test_task_shares_run_started_by_thread(path: Path) -> None:
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             blocker = AsyncBlockingStub("plain")
             owner = BackgroundCall(lambda: a.sync.effect("k", run=blocker.run, reconcile=unused()))
             await blocker.wait_until_entered()
@@ -159,7 +159,7 @@ def test_task_shares_run_started_by_thread(path: Path) -> None:
 def test_run_raising_cancelled_error_leaves_intent_open(path: Path) -> None:
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             blocker = AsyncBlockingStub(answer=asyncio.CancelledError())
             owner = spawn(a.effect("k", run=blocker.run, reconcile=unused()))
             await blocker.wait_until_entered()
@@ -188,7 +188,7 @@ def test_run_raising_cancelled_error_leaves_intent_open(path: Path) -> None:
 def test_settled_effect_is_returned_without_suspending(path: Path) -> None:
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             await a.effect("k", run=lambda: "proof", reconcile=unused())
             await a.run_effect("r", lambda: "result")
             await a.step("s", lambda: "value")
@@ -232,7 +232,7 @@ CALLS: dict[str, Callable[[AsyncJournal], Coroutine[Any, Any, Any]]] = {
 def test_already_cancelled_caller_starts_nothing(path: Path, name: str) -> None:
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             await a.append("s", 1, op_id="1")
             with pytest.raises(EffectUnresolvedError):
                 await a.effect("open", run=failing, reconcile=unused())
@@ -262,7 +262,7 @@ async def failing() -> None:
 def test_task_can_run_effect_after_catching_cancellation(path: Path) -> None:
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
 
             async def work() -> Any:
                 try:
@@ -291,7 +291,7 @@ def test_cancelled_wait_for_other_process_never_reconciles(
     peer.expect("running")
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             waiting = spawn(a.effect("k", run=unused(), reconcile=unused()))
             waiter = spawn(a.effect("k", run=unused(), reconcile=unused()))
             await asyncio.sleep(0.02)
@@ -311,7 +311,7 @@ def test_cancelled_wait_for_other_process_never_reconciles(
 def test_asyncio_timeout_does_not_cancel_run(path: Path) -> None:
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             blocker = AsyncBlockingStub()
 
             async def run() -> Any:
@@ -332,7 +332,7 @@ def test_asyncio_timeout_does_not_cancel_run(path: Path) -> None:
 def test_task_group_failure_does_not_cancel_run(path: Path) -> None:
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             blocker = AsyncBlockingStub()
 
             async def fail() -> None:
@@ -356,7 +356,7 @@ def test_task_group_failure_does_not_cancel_run(path: Path) -> None:
 def test_cancelled_recovery_starts_no_more_effects(path: Path, style: str, *, as_list: bool) -> None:
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             await a.append("s", 1, op_id="1")
             await a.append("s", 2, op_id="2")
             blocker = AsyncBlockingStub(style)
@@ -380,7 +380,7 @@ def test_cancelled_recovery_starts_no_more_effects(path: Path, style: str, *, as
 def test_recovery_cancelled_during_intents_starts_no_more_effects(path: Path) -> None:
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             await a.append("s", 1, op_id="1")
             await a.append("s", 2, op_id="2")
             blocker = AsyncBlockingStub()
@@ -409,7 +409,7 @@ def test_loop_shutdown_cancels_async_run_and_releases_intent(path: Path) -> None
     blocker = AsyncBlockingStub()
 
     async def main() -> AsyncJournal:
-        a = await journal.open_async(path)
+        a = await journal.open_async(path, create=True)
         owner = spawn(a.effect("k", run=blocker.run, reconcile=unused()))
         await blocker.wait_until_entered()
         await cancel_and_wait(owner)
@@ -430,7 +430,7 @@ def test_loop_shutdown_waits_for_sync_run(path: Path) -> None:
     blocker = AsyncBlockingStub("plain")
 
     async def main() -> AsyncJournal:
-        a = await journal.open_async(path)
+        a = await journal.open_async(path, create=True)
         spawn(a.effect("k", run=blocker.run, reconcile=unused()))
         await blocker.wait_until_entered()
         asyncio.get_running_loop().call_later(0.02, blocker.open)
@@ -460,7 +460,7 @@ def test_handle_works_on_successive_loops(path: Path) -> None:
         return run
 
     async def begin() -> AsyncJournal:
-        return await journal.open_async(path)
+        return await journal.open_async(path, create=True)
 
     a: AsyncJournal = run_async(begin())
     assert run_async(use(a, 1)) == [1]
@@ -473,7 +473,7 @@ def test_handle_works_on_successive_loops(path: Path) -> None:
 def test_path_can_be_opened_on_successive_loops(path: Path) -> None:
 
     async def main(n: int) -> int:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             await a.append("s", n, op_id=str(n))
             return await a.head()
 
@@ -495,7 +495,7 @@ def test_system_exit_and_keyboard_interrupt_propagate(
     blocker.open()
 
     async def main() -> None:
-        a = await journal.open_async(path)
+        a = await journal.open_async(path, create=True)
         handles.append(a)
         await a.append("s", 1, op_id="1")
         if callback == "reconcile":
@@ -532,7 +532,7 @@ def test_system_exit_propagates_after_caller_is_cancelled(path: Path, style: str
     handles: list[AsyncJournal] = []
 
     async def main() -> None:
-        a = await journal.open_async(path)
+        a = await journal.open_async(path, create=True)
         handles.append(a)
         blocker = AsyncBlockingStub(style, raised)
         owner = spawn(a.effect("k", run=blocker.run, reconcile=unused()))
@@ -554,7 +554,7 @@ def test_generator_exit_from_run_propagates_and_releases_intent(path: Path, styl
     raised = GeneratorExit("odd")
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             blocker = AsyncBlockingStub(style, raised)
             blocker.open()
             with pytest.raises(GeneratorExit) as caught:
@@ -576,7 +576,7 @@ def test_generator_exit_from_run_propagates_and_releases_intent(path: Path, styl
 def test_reentrant_call_raises_in_flight_error(path: Path, style: str) -> None:
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             errors: list[Any] = []
 
             async def call() -> None:
@@ -607,7 +607,7 @@ def test_reentrant_call_raises_in_flight_error(path: Path, style: str) -> None:
 def test_deadlock_between_runs_raises_in_one_of_them(path: Path) -> None:
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             both = asyncio.Barrier(2)
 
             def run(other: str) -> Callable[[], Any]:
@@ -635,7 +635,7 @@ def test_deadlock_between_runs_raises_in_one_of_them(path: Path) -> None:
 def test_sync_api_on_loop_thread_raises(path: Path) -> None:
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             j = a.sync
             calls: list[Callable[[], Any]] = [
                 lambda: j.append("s", 1, op_id="1"),
@@ -691,7 +691,7 @@ def test_callbacks_inherit_context_variables(path: Path) -> None:
         return coroutine if name.endswith("coroutine") else plain
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             await a.append("s", 1, op_id="1")
             colour.set("red")
             for kind in ("plain", "coroutine"):
@@ -718,7 +718,7 @@ class RaisingLogger:
 def test_logger_exception_does_not_affect_calls(path: Path) -> None:
 
     async def main() -> None:
-        async with journal.open_async(path, logger=RaisingLogger(), clock=Clock()) as a:
+        async with journal.open_async(path, create=True, logger=RaisingLogger(), clock=Clock()) as a:
             blocker = AsyncBlockingStub()
             owner = spawn(a.effect("k", run=blocker.run, reconcile=unused()))
             await blocker.wait_until_entered()
@@ -733,7 +733,7 @@ def test_logger_exception_does_not_affect_calls(path: Path) -> None:
 def test_sync_run_can_use_sync_api(path: Path) -> None:
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             threads: list[int] = []
 
             def run() -> Any:
@@ -757,7 +757,7 @@ def test_eager_task_factory_starts_no_step_before_its_caller_yields(path: Path) 
     async def main() -> None:
         if sys.version_info >= (3, 12):
             asyncio.get_running_loop().set_task_factory(asyncio.eager_task_factory)
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             step = spawn(a.step("k", body))
             assert started == []
             await cancel_and_wait(step)
@@ -777,7 +777,7 @@ def test_effect_that_is_cancelled_just_before_its_intent_records_nothing(
             await asyncio.wait([caller])
             return await commit(driver, request)
 
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             monkeypatch.setattr(AsyncDriver, "_commit", cancel_and_commit)
             caller = spawn(a.effect("k", run=never))
             await asyncio.wait([caller])

@@ -41,7 +41,7 @@ def test_cancelled_open_leaks_no_handle(path: Path, *, is_late: bool) -> None:
                 task.cancel()
 
         async def opening() -> AsyncJournal:
-            return await journal.open_async(path)
+            return await journal.open_async(path, create=True)
 
         task = asyncio.Task(ObservedCoroutine(opening(), suspended))
         try:
@@ -64,12 +64,12 @@ def test_cancelled_open_leaks_no_handle(path: Path, *, is_late: bool) -> None:
 def test_open_errors_are_raised_on_await(path: Path) -> None:
 
     async def main() -> None:
-        opening = journal.open_async(path, create=False)
+        opening = journal.open_async(path)
         with pytest.raises(FileNotFoundError):
             await opening
         with pytest.raises(ValueError, match="wait_timeout"):
             await journal.open_async(path, wait_timeout=-1)
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             with pytest.raises(JournalUsageError):
                 await journal.open_async(path)
             with pytest.raises(JournalUsageError):
@@ -85,7 +85,7 @@ def test_open_errors_are_raised_on_await(path: Path) -> None:
 def test_methods_raise_after_close(path: Path) -> None:
 
     async def main() -> None:
-        a = await journal.open_async(path)
+        a = await journal.open_async(path, create=True)
         await a.close()
         await a.close()
         await asyncio.to_thread(a.sync.close)
@@ -121,7 +121,7 @@ def test_methods_raise_after_close(path: Path) -> None:
 def test_close_cancels_async_run_after_timeout(path: Path, style: str) -> None:
 
     async def main() -> None:
-        a = await journal.open_async(path, wait_timeout=0.05)
+        a = await journal.open_async(path, create=True, wait_timeout=0.05)
         blocker = AsyncBlockingStub(style)
         owner = spawn(a.effect("k", run=blocker.run, reconcile=unused()))
         await blocker.wait_until_entered()
@@ -146,7 +146,7 @@ def test_blocked_sync_run_stays_in_flight_after_close(path: Path) -> None:
     blocker = AsyncBlockingStub("plain")
 
     async def main() -> None:
-        a = await journal.open_async(path, wait_timeout=0.05)
+        a = await journal.open_async(path, create=True, wait_timeout=0.05)
         owner = spawn(a.effect("k", run=blocker.run, reconcile=unused()))
         await blocker.wait_until_entered()
         await a.close()
@@ -172,7 +172,7 @@ def test_blocked_sync_run_stays_in_flight_after_close(path: Path) -> None:
 def test_run_that_ignores_cancellation_stays_in_flight_after_close(path: Path) -> None:
 
     async def main() -> None:
-        a = await journal.open_async(path, wait_timeout=0.05)
+        a = await journal.open_async(path, create=True, wait_timeout=0.05)
         blocker = AsyncBlockingStub()
 
         async def run() -> Any:
@@ -198,7 +198,7 @@ def test_run_that_ignores_cancellation_stays_in_flight_after_close(path: Path) -
 def test_close_abandons_blocked_reconcile(path: Path, style: str) -> None:
 
     async def main() -> None:
-        a = await journal.open_async(path, wait_timeout=0.05)
+        a = await journal.open_async(path, create=True, wait_timeout=0.05)
         with pytest.raises(journal.EffectUnresolvedError):
             await a.effect("k", run=failing, reconcile=unused())
         blocker = AsyncBlockingStub(style)
@@ -230,7 +230,7 @@ async def failing() -> None:
 def test_close_inside_run_raises(path: Path, style: str) -> None:
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
 
             async def coroutine() -> str:
                 with pytest.raises(RuntimeError):
@@ -256,7 +256,7 @@ def test_close_inside_run_raises(path: Path, style: str) -> None:
 def test_close_from_thread_waits_for_async_run(path: Path) -> None:
 
     async def main() -> None:
-        a = await journal.open_async(path)
+        a = await journal.open_async(path, create=True)
         blocker = AsyncBlockingStub()
         owner = spawn(a.effect("k", run=blocker.run, reconcile=unused()))
         await blocker.wait_until_entered()
@@ -273,7 +273,7 @@ def test_close_from_thread_waits_for_async_run(path: Path) -> None:
 def test_cancelled_close_can_be_retried(path: Path) -> None:
 
     async def main() -> None:
-        a = await journal.open_async(path)
+        a = await journal.open_async(path, create=True)
         blocker = AsyncBlockingStub()
         owner = spawn(a.effect("k", run=blocker.run, reconcile=unused()))
         await blocker.wait_until_entered()
@@ -335,7 +335,7 @@ def test_two_loops_share_one_handle(path: Path, other: OtherLoop) -> None:
         return "proof"
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             there = other.start(use(a, "there"))
             here = await use(a, "here")
             assert await asyncio.wrap_future(there) == here == [Accepted("proof", "run")] * 20
@@ -349,7 +349,7 @@ def test_two_loops_share_one_handle(path: Path, other: OtherLoop) -> None:
 def test_close_cancels_blocked_run_on_other_loop(path: Path, other: OtherLoop) -> None:
 
     async def main() -> None:
-        a = await journal.open_async(path, wait_timeout=0.05)
+        a = await journal.open_async(path, create=True, wait_timeout=0.05)
         blocker = AsyncBlockingStub()
         there = other.start(a.effect("k", run=blocker.run, reconcile=unused()))
         await blocker.wait_until_entered()

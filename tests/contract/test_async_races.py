@@ -36,7 +36,7 @@ def test_concurrent_closes_wait_for_pending_commit(path: Path) -> None:
         wait_for(proceed)
 
     async def main() -> None:
-        a = await journal.open_async(path, validate=slow)
+        a = await journal.open_async(path, create=True, validate=slow)
         appending = asyncio.create_task(a.append("s", 1, op_id="1"))
         await asyncio.to_thread(wait_for, flushing)
         closings = [
@@ -75,7 +75,7 @@ def test_signal_during_worker_thread_start_does_not_release_intent(path: Path, m
         return await a.effect("k", run=run, reconcile=unused())
 
     async def open_it() -> AsyncJournal:
-        return await journal.open_async(path)
+        return await journal.open_async(path, create=True)
 
     loop = asyncio.new_event_loop()
     before = signal.signal(signal.SIGUSR1, stop)
@@ -96,7 +96,7 @@ def test_signal_during_worker_thread_start_does_not_release_intent(path: Path, m
 
 def test_effect_of_a_closed_loop_is_reconciled_by_a_waiting_thread(path: Path) -> None:
     async def start() -> AsyncJournal:
-        a = await journal.open_async(path)
+        a = await journal.open_async(path, create=True)
         blocker = AsyncBlockingStub()
         tasks.append(asyncio.create_task(a.effect("k", run=blocker.run)))
         await blocker.wait_until_entered()
@@ -119,7 +119,7 @@ def test_recovery_cancelled_during_a_shared_commit_withdraws_the_next_intent(pat
             asyncio.get_running_loop().call_soon(recovery.cancel)
             return "done"
 
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             await a.append("s", 1, op_id="1")
             recovery = asyncio.create_task(a.recover(0, intents=lambda _: [Intent("a", run), Intent("b", never)]))
             await asyncio.wait([recovery])
@@ -139,7 +139,7 @@ def test_recovery_cancelled_during_a_shared_commit_withdraws_the_next_intent(pat
 def test_effect_cancelled_while_waiting_for_the_writer_starts_nothing(path: Path) -> None:
     async def main() -> None:
         blocker = BlockingStub(None)
-        async with journal.open_async(path, validate=blocker) as a:
+        async with journal.open_async(path, create=True, validate=blocker) as a:
             writer = asyncio.create_task(a.append("s", 1, op_id="1"))
             await asyncio.to_thread(blocker.wait_until_entered)
             with pytest.raises(TimeoutError):
@@ -166,7 +166,7 @@ def test_failure_of_a_commit_is_logged_after_its_cancelled_caller_has_left(
         server()
 
     async def main() -> None:
-        async with journal.open_async(postgres_url, logger=logger) as a:
+        async with journal.open_async(postgres_url, create=True, logger=logger) as a:
             with mock.patch.object(a._store, "commit", commit):
                 append = asyncio.create_task(a.append("s", 1, op_id="1"))
                 await asyncio.to_thread(server.wait_until_entered)

@@ -141,7 +141,7 @@ def test_newer_format_is_rejected_unmodified(open_journal: Open, path: Path) -> 
         txn.put(b"\x01journal", content + zlib.crc32(content, zlib.crc32(b"\x01journal")).to_bytes(4, "little"))
     before = data_file(path).read_bytes()
 
-    for options in ({}, {"create": False}, {"readonly": True}):
+    for options in ({}, {"create": True}, {"readonly": True}):
         with pytest.raises(UnsupportedFormatError) as caught:
             journal.open(path, **options)  # type: ignore[arg-type]  # deliberately invalid
         for error in (caught.value, pickle.loads(pickle.dumps(caught.value))):

@@ -57,7 +57,7 @@ def test_forked_child_leaves_a_consumer_block_without_waiting(path: Path) -> Non
 
         control._STOP_SECONDS = 3600
         warnings.filterwarnings("ignore", ".*multi-threaded", DeprecationWarning)
-        with journal.open(sys.argv[1]) as j:
+        with journal.open(sys.argv[1], create=True) as j:
             with j.consumer("mail", intents=lambda event: [], start="beginning"):
                 is_child = os.fork() == 0
                 if is_child:

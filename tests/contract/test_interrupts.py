@@ -42,7 +42,7 @@ def test_append_interrupted_at_any_line_is_atomic(
 ) -> None:
     op_ids = map(str, itertools.count())
     counter = Reducer(initial=int, apply=lambda state, _: state + 1, type=int, snapshot_every=7)
-    with journal.open(tmp_path / "j", state=counter, validate=lambda operation, state: None) as j:
+    with journal.open(tmp_path / "j", create=True, state=counter, validate=lambda operation, state: None) as j:
 
         def run(interrupt: InterruptAt) -> None:
             op_id = next(op_ids)
@@ -71,7 +71,7 @@ def test_effect_interrupted_at_any_line_runs_at_most_once(
 ) -> None:
     delivered: Counter[str] = Counter()
     keys = map(str, itertools.count())
-    with journal.open(tmp_path / "j") as j:
+    with journal.open(tmp_path / "j", create=True) as j:
 
         def run(interrupt: InterruptAt) -> None:
             key = next(keys)
@@ -110,7 +110,7 @@ def test_reentrant_call_from_signal_handler_raises(tmp_path: Path, within: str) 
         assert release.wait(TIMEOUT_SECONDS)
         return "msg-7"
 
-    with journal.open(tmp_path / "j") as j:
+    with journal.open(tmp_path / "j", create=True) as j:
 
         def handle() -> None:
             for call in (j.close, lambda: j.effect("mail", run=slow, reconcile=unused())):

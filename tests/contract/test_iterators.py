@@ -13,7 +13,7 @@ from journal.errors import JournalError
 
 def test_follow_continues_after_a_timeout(path: Path) -> None:
     async def main() -> None:
-        async with journal.open_async(path) as j:
+        async with journal.open_async(path, create=True) as j:
             feed = j.follow(after=0)
             for op_id in "ab":
                 with pytest.raises(TimeoutError):
@@ -26,7 +26,7 @@ def test_follow_continues_after_a_timeout(path: Path) -> None:
 
 
 def test_iterator_does_not_end_quietly_after_an_error(path: Path) -> None:
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         j.append("s", "text", op_id="1")
     with journal.open(path, events=int) as j:
         for items in [j.read(), j.follow(after=0)] * 2:
@@ -46,7 +46,7 @@ def test_iterator_does_not_end_quietly_after_an_error(path: Path) -> None:
     ids=["read", "effects", "log", "store.verify", "verify"],
 )
 def test_query_has_no_truth_value(path: Path, query: Callable[[Journal, Path], Iterator[object]]) -> None:
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         items = query(j, path)
 
         with pytest.raises(TypeError, match=r"list\(items\)"):
@@ -57,7 +57,7 @@ def test_query_has_no_truth_value(path: Path, query: Callable[[Journal, Path], I
 
 def test_async_query_has_no_truth_value(path: Path) -> None:
     async def main() -> None:
-        async with journal.open_async(path) as j:
+        async with journal.open_async(path, create=True) as j:
             for items in (j.read("payment-7"), j.effects()):
                 with pytest.raises(TypeError, match=r"await anext\(items, None\)"):
                     bool(items)
@@ -68,7 +68,7 @@ def test_async_query_has_no_truth_value(path: Path) -> None:
 
 def test_subscription_can_be_told_from_none(path: Path) -> None:
     async def main() -> None:
-        async with journal.open_async(path) as j:
+        async with journal.open_async(path, create=True) as j:
             assert bool(j.follow(after=0))
 
     asyncio.run(main())

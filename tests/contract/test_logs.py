@@ -323,7 +323,7 @@ def run_program(path: Path, body: str) -> subprocess.CompletedProcess[str]:
     program = f"""
         import journal, logging
         from journal import EffectUnresolvedError
-        with journal.open({str(path)!r}) as j:
+        with journal.open({str(path)!r}, create=True) as j:
 {textwrap.indent(textwrap.dedent(body), " " * 12)}
     """
     return subprocess.run(
@@ -337,7 +337,7 @@ def run_program(path: Path, body: str) -> subprocess.CompletedProcess[str]:
 
 @pytest.mark.slow
 def test_success_prints_nothing_by_default(path: Path) -> None:
-    journal.open(path).close()
+    journal.open(path, create=True).close()
     done = run_program(
         path,
         """
@@ -500,7 +500,7 @@ def migrate(**options):
 
 location, logger = "journal", None
 {before}
-with journal.open(location, logger=logger) as j:
+with journal.open(location, create=True, logger=logger) as j:
     j.append("orders", 1, op_id="1")
     {later}
     j.append("orders", 2, op_id="2")

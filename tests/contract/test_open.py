@@ -42,7 +42,7 @@ def test_fresh_journal_is_empty(j: Journal) -> None:
 
 
 def test_journal_is_a_context_manager(path: Path) -> None:
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         j.append("s", 1, op_id="1")
 
     with pytest.raises(JournalClosedError):
@@ -132,7 +132,7 @@ def test_closed_journal_can_be_opened_again(open_journal: Callable[..., Journal]
 @pytest.mark.lmdb
 def test_failed_open_releases_path(open_journal: Callable[..., Journal], path: Path) -> None:
     with pytest.raises(FileNotFoundError):
-        journal.open(path, create=False)
+        journal.open(path)
 
     assert open_journal().head() == 0
 
@@ -206,7 +206,7 @@ def test_close_waits_for_a_run_in_flight(open_journal: Callable[..., Journal]) -
 @pytest.mark.lmdb
 def test_create_false_raises_for_missing_journal(path: Path) -> None:
     with pytest.raises(FileNotFoundError):
-        journal.open(path, create=False)
+        journal.open(path)
 
     assert not path.exists()
 
@@ -216,7 +216,7 @@ def test_create_false_raises_for_empty_directory(path: Path) -> None:
     path.mkdir()
 
     with pytest.raises(FileNotFoundError):
-        journal.open(path, create=False)
+        journal.open(path)
 
     assert list(path.iterdir()) == []
 
@@ -305,7 +305,7 @@ def test_only_one_concurrent_open_succeeds(open_journal: Callable[..., Journal],
 
     def work() -> Journal | None:
         try:
-            return journal.open(path)
+            return journal.open(path, create=True)
         except JournalUsageError:
             return None
 
@@ -339,7 +339,7 @@ async def _coroutine(*_: object) -> None:
 def test_coroutine_function_is_rejected_before_anything_is_written(
     path: Path, given: str, function: Callable[..., Any]
 ) -> None:
-    j = journal.open(path)
+    j = journal.open(path, create=True)
     j.append("s", 1, op_id="1")
     run = unused()
     calls: dict[str, Callable[[], Any]] = {
@@ -379,7 +379,7 @@ def test_callback_with_wrong_signature_is_rejected_before_writing(path: Path, st
         async with journal.open_async(path) as a:
             await calls[given](a)
 
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         j.append("s", 1, op_id="1")
         if style == "threads":
             with pytest.raises(TypeError):
@@ -400,7 +400,7 @@ def test_journal_cannot_be_pickled_or_copied(path: Path, duplicate: Callable[[An
             with pytest.raises(TypeError):
                 duplicate(a)
 
-    with journal.open(path) as j, pytest.raises(TypeError):
+    with journal.open(path, create=True) as j, pytest.raises(TypeError):
         duplicate(j)
     asyncio.run(open_async())
 
@@ -472,7 +472,7 @@ def test_unreferenced_handle_closes_without_gc_after_error(path: Path, method: s
         raise error
 
     def use() -> None:
-        j = journal.open(path)
+        j = journal.open(path, create=True)
         calls: dict[str, Callable[[], Any]] = {
             "effect": lambda: j.effect("k", run=run, reconcile=unused()),
             "run_effect": lambda: j.run_effect("k", run),

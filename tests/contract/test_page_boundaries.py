@@ -72,7 +72,7 @@ def test_every_concurrent_append_is_committed_and_wakes_its_follower(
         monkeypatch.setattr("journal._backends.postgres.writer._BATCH_WRITES_MAX", 1)
 
     async def main() -> list[str]:
-        async with asyncio.timeout(TIMEOUT_SECONDS), await journal.open_async(path) as j:
+        async with asyncio.timeout(TIMEOUT_SECONDS), await journal.open_async(path, create=True) as j:
             followers = asyncio.gather(*(anext(j.follow(name, after=0)) for name in NAMES))
             await asyncio.gather(*(j.append(name, 1, op_id=name) for name in NAMES))
             return [event.op_id for event in await followers]
@@ -245,7 +245,7 @@ def test_repeated_move_clears_every_row_of_the_first(tmp_path: Path, monkeypatch
         copy(*arguments)
         raise OSError("disconnected")
 
-    with journal.open(source) as j:
+    with journal.open(source, create=True) as j:
         for name in NAMES:
             j.save_cursor(name, 0)
     monkeypatch.setattr(transfer, "copy", copy_and_fail)

@@ -115,7 +115,7 @@ def test_reads_do_not_modify_data_file(reader: Journal, path: Path) -> None:
 
 
 @pytest.mark.lmdb
-@pytest.mark.parametrize("options", [{}, {"create": False}], ids=repr)
+@pytest.mark.parametrize("options", [{}, {"create": True}], ids=repr)
 def test_missing_journal_is_not_created(path: Path, options: dict[str, Any]) -> None:
     with pytest.raises((FileNotFoundError, JournalUsageError)):
         journal.open(path, readonly=True, **options)

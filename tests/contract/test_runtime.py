@@ -35,7 +35,7 @@ def test_home_directory_is_expanded(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     for name in ("HOME", "USERPROFILE"):
         monkeypatch.setenv(name, str(tmp_path))
 
-    with journal.open("~/orders.journal") as j:
+    with journal.open("~/orders.journal", create=True) as j:
         assert j.path == str(tmp_path / "orders.journal")
 
 
@@ -113,7 +113,7 @@ def test_no_wakeup_is_lost_under_contention(path: Path, monkeypatch: pytest.Monk
     interval = sys.getswitchinterval()
     sys.setswitchinterval(1e-6)
     try:
-        with journal.open(path) as j:
+        with journal.open(path, create=True) as j:
             for turn in range(40):
                 calls = [BackgroundCall(partial(accept, j, (turn, n // 2))) for n in range(12)]
                 assert [call.result() for call in calls] == [Accepted("proof", "run")] * 12

@@ -93,7 +93,7 @@ def test_envelopes_in_a_compacted_state_keep_their_stored_form(tmp_path: Path, c
         return stored
 
     blog = Reducer(lambda: cls(posts=[]), apply, cls, envelope=True)
-    with journal.open(tmp_path, events=str, state=blog, clock=lambda: 9) as j:
+    with journal.open(tmp_path, create=True, events=str, state=blog, clock=lambda: 9) as j:
         j.store.compact("blog", j.append("blog", "old", op_id="1").position)
 
     with journal.open(tmp_path, events=str, state=blog) as j:

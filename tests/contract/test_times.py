@@ -118,7 +118,7 @@ def test_end_of_a_providers_delay_is_rounded_up(path: Any) -> None:
     def intents(_: Committed) -> list[Intent]:
         return [Intent("mail", Stub(RetryAfter(MINUTE)), idempotent="forever")]
 
-    with journal.open(path, clock=lambda: NOW_NS) as j:
+    with journal.open(path, create=True, clock=lambda: NOW_NS) as j:
         j.append("orders", 5, op_id="1")
         stop = j.recover("mails", intents=intents, start="beginning").stopped
         (cursor,) = j.admin.status().cursors
@@ -129,7 +129,7 @@ def test_end_of_a_providers_delay_is_rounded_up(path: Any) -> None:
 
 def test_log_line_of_a_move_has_nanoseconds(path: Any) -> None:
     log = RecordingLogger()
-    with journal.open(path, clock=lambda: NOW_NS, logger=log) as j:
+    with journal.open(path, create=True, clock=lambda: NOW_NS, logger=log) as j:
         j.append("orders", 5, op_id="1")
         j.save_cursor("export", 0)
         move = j.admin.move_cursor("export", "end", actor="ann", reason="not needed")

@@ -22,11 +22,11 @@ Other = struct("Other", tag="other")
 
 def test_unused_type_is_refused_only_while_another_writer_is_open(new_journal_location: Callable[[], str]) -> None:
     location = new_journal_location()
-    with journal.open(location, events=Sold | Other) as j:
+    with journal.open(location, create=True, events=Sold | Other) as j:
         j.append("others", Other(), op_id="1")
 
     with contextlib.closing(Interpreter()) as process:
-        process.run(f"j = journal.open({location!r})")
+        process.run(f"j = journal.open({location!r}, create=True)")
         with pytest.raises(TypeError, match="loses 'discount'"):
             journal.open(location, events=Renamed | Other)
 
@@ -35,13 +35,13 @@ def test_unused_type_is_refused_only_while_another_writer_is_open(new_journal_lo
 
 
 def test_empty_journal_refuses_nothing(postgres_url: str) -> None:
-    with journal.open(postgres_url, events=Sold):
+    with journal.open(postgres_url, create=True, events=Sold):
         journal.open(postgres_url, events=Renamed).close()
 
 
 def test_eight_processes_of_a_new_release_start_at_once(new_journal_location: Callable[[], str]) -> None:
     location = new_journal_location()
-    with journal.open(location, events=Sold) as j:
+    with journal.open(location, create=True, events=Sold) as j:
         j.append("sales", Sold(), op_id="1")
     release = """
 import os, msgspec
@@ -54,12 +54,15 @@ class Sold(msgspec.Struct, tag="sold"):
         processes = [stack.enter_context(contextlib.closing(Interpreter())) for _ in range(8)]
         for process in processes:
             process.run(release)
-        starts = [pool.submit(process.run, f"j = journal.open({location!r}, events=Sold)") for process in processes]
+        starts = [
+            pool.submit(process.run, f"j = journal.open({location!r}, create=True, events=Sold)")
+            for process in processes
+        ]
         assert [start.exception() for start in starts] == [None] * 8
 
 
 def test_release_is_compared_with_one_that_started_just_before_it(postgres_url: str, races: Races) -> None:
-    with journal.open(postgres_url, events=struct("Sold", tag="sold")) as j:
+    with journal.open(postgres_url, create=True, events=struct("Sold", tag="sold")) as j:
         j.append("sales", {"type": "sold"}, op_id="1")
     races.before(type_check, "save_histories", lambda: journal.open(postgres_url, events=Sold).close())
 
@@ -68,7 +71,7 @@ def test_release_is_compared_with_one_that_started_just_before_it(postgres_url: 
 
 
 def test_read_only_handle_is_refused_when_it_enqueues(postgres_url: str, postgres_server: str) -> None:
-    with journal.open(postgres_url, events=Sold) as j, connect(postgres_server) as db, db.transaction():
+    with journal.open(postgres_url, create=True, events=Sold) as j, connect(postgres_server) as db, db.transaction():
         j.enqueue(db, "sales", Sold(), op_id="1")
 
     async def enqueue_async() -> None:

@@ -19,7 +19,7 @@ class Plain:
 
 logging.basicConfig(level=logging.DEBUG, filename="log")
 imported = set(sys.modules)
-with journal.open("j", events=Model | Plain, state=journal.Reducer(int, lambda n, _: n + 1, int)) as j:
+with journal.open("j", create=True, events=Model | Plain, state=journal.Reducer(int, lambda n, _: n + 1, int)) as j:
     j.append_all("s", [("1", Model(at=datetime.date.min)), ("2", Plain(decimal.Decimal(1)))])
     intents = lambda c: [journal.Intent(c.op_id, lambda: 1 / 0, reconcile=str, request=c.data)]
     for _ in range(2):
@@ -44,7 +44,7 @@ async def mail():
         await j.effect("async", run=lambda: "sent", reconcile=lambda: None)
 
 logging.basicConfig(level=logging.INFO, stream=sys.stdout)
-with journal.open("j") as j:
+with journal.open("j", create=True) as j:
     j.effect("sync", run=lambda: "sent", reconcile=lambda: None)
     with j.consumer("mail", intents=lambda _: [journal.Intent("consumer", lambda: "sent")], concurrency=2):
         j.wait_for_cursor("mail", j.append("orders", 1, op_id="1").position)

@@ -47,7 +47,7 @@ def test_own_recovery_that_imports_journal_is_named_and_runs_once(tmp_path: Path
 def test_directory_that_is_not_a_package_is_accepted(tmp_path: Path) -> None:
     (tmp_path / "recovery").mkdir()
     (tmp_path / "recovery" / "refund.py").write_text(ACTING_SCRIPT)
-    (tmp_path / "shop.py").write_text("import journal; journal.open('j').close()")
+    (tmp_path / "shop.py").write_text("import journal; journal.open('j', create=True).close()")
 
     assert python(tmp_path, "shop.py").returncode == 0
 

@@ -26,7 +26,7 @@ def charge():
     return "receipt"
 
 with (
-    journal.open(sys.argv[1]) as j,
+    journal.open(sys.argv[1], create=True) as j,
     j.consumer("payments", intents=lambda _: [journal.Intent("charge", charge, idempotent=False)]),
     j.consumer("mail", intents=lambda _: [], stream="mail", stop_process=True),
 ):
@@ -51,7 +51,7 @@ def test_script_is_interrupted_and_finishes_the_charge_of_another_consumer(tmp_p
     )
 
     assert "KeyboardInterrupt" in script.stderr
-    with journal.open(tmp_path / "journal") as j:
+    with journal.open(tmp_path / "journal", create=True) as j:
         assert j.result("charge") == "receipt"
 
 

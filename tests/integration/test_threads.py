@@ -44,7 +44,7 @@ def test_gathered_reads_share_a_few_threads(
     read: Callable[[AsyncJournal], Awaitable[Any]], postgres_url: str, threads: set[threading.Thread]
 ) -> None:
     async def main() -> None:
-        async with journal.open_async(postgres_url) as j:
+        async with journal.open_async(postgres_url, create=True) as j:
             await asyncio.gather(*[read(j) for _ in range(CALLS)])
 
     asyncio.run(main())
@@ -64,7 +64,7 @@ def test_reads_that_wait_for_a_thread_give_up_together_in_an_outage(
         raise JournalUnavailableError("journal", "no reply")
 
     async def main() -> list[Any]:
-        async with journal.open_async(postgres_url, wait_timeout=0) as j:
+        async with journal.open_async(postgres_url, create=True, wait_timeout=0) as j:
             monkeypatch.setattr(j._store, "fetch", fail)
             reads = asyncio.gather(*[j.get_effect("mail") for _ in range(100)], return_exceptions=True)
             await asyncio.sleep(0)
@@ -77,7 +77,7 @@ def test_reads_that_wait_for_a_thread_give_up_together_in_an_outage(
 
 def test_gathered_appends_and_listings_share_a_few_threads(tmp_path: Path, threads: set[threading.Thread]) -> None:
     async def main() -> None:
-        async with journal.open_async(tmp_path / "journal") as j:
+        async with journal.open_async(tmp_path / "journal", create=True) as j:
             await asyncio.gather(*[j.append("names", "Ann", op_id=str(number)) for number in range(CALLS)])
             await asyncio.gather(*[list_effects(j) for _ in range(CALLS)])
 
@@ -98,7 +98,7 @@ def test_plain_effects_wait_for_a_thread_before_their_intent_and_can_nest(tmp_pa
             inner = j.step(("inner", journal.current_attempt().idempotency_key), lambda: "sent")
             return asyncio.run_coroutine_threadsafe(inner, loop).result(TIMEOUT_SECONDS)
 
-        async with journal.open_async(tmp_path / "journal") as j:
+        async with journal.open_async(tmp_path / "journal", create=True) as j:
             calls = asyncio.gather(*[j.run_effect(("mail", number), send) for number in range(300)])
             while len(running) < CALLBACK_THREADS:  # noqa: ASYNC110 - set by threads
                 await asyncio.sleep(0.01)

@@ -23,7 +23,7 @@ def send():
 def intents(event):
     return [journal.Intent("mail", send, idempotent=False)]
 
-with journal.open(path) as j, contextlib.suppress(KeyboardInterrupt):
+with journal.open(path, create=True) as j, contextlib.suppress(KeyboardInterrupt):
     signal.signal(signal.SIGINT, signal.default_int_handler)  # A shell's background job ignores it.
     signal.signal(signal.SIGTERM, lambda *_: j.close())
     with j.consumer("mail", intents=intents, start="beginning") as done:
@@ -34,7 +34,7 @@ with journal.open(path) as j, contextlib.suppress(KeyboardInterrupt):
 @pytest.mark.slow
 @pytest.mark.parametrize("signal_name, method", [("SIGINT", "result"), ("SIGTERM", "result"), ("SIGINT", "exception")])
 def test_signal_ends_the_wait_and_the_position_is_saved(tmp_path: Path, signal_name: str, method: str) -> None:
-    with journal.open(tmp_path) as j:
+    with journal.open(tmp_path, create=True) as j:
         event = j.append("orders", 1, op_id="1")
 
     subprocess.run([sys.executable, "-c", WORKER, tmp_path, signal_name, method], check=True, timeout=TIMEOUT_SECONDS)

@@ -28,7 +28,7 @@ def reconcile():
         raise journal.NotPerformed("no such charge")
     return charges.read_text()
 
-with journal.open("journal", grace=0) as j:
+with journal.open("journal", create=True, grace=0) as j:
     print(j.effect("charge", run=run, reconcile=reconcile).proof)
     crash_point("after-outcome")
 """

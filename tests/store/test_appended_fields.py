@@ -32,7 +32,7 @@ def fulfil(j):
 START = """
 from datetime import timedelta
 
-with journal.open(location) as j:
+with journal.open(location, create=True) as j:
     for order in ("forgotten", "erased", "compacted"):
         j.append(order, "placed", op_id="1")
     fulfil(j)

@@ -22,7 +22,7 @@ KINDS = ["write", "decision"]
 @pytest.fixture(params=["memory", "lmdb", pytest.param("postgres", marks=pytest.mark.postgres)])
 def j(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Journal]:
     location: Any = {"memory": ":memory:", "lmdb": tmp_path / "journal"}.get(request.param)
-    with journal.open(location or request.getfixturevalue("postgres_url")) as j:
+    with journal.open(location or request.getfixturevalue("postgres_url"), create=True) as j:
         yield j
 
 
@@ -78,7 +78,7 @@ def test_tasks_continue_in_the_order_of_the_log(j: Journal) -> None:
 @pytest.mark.postgres
 @pytest.mark.slow
 def test_task_whose_decision_is_retried_continues_after_the_write_that_overtook_it(postgres_url: str) -> None:
-    with journal.open(postgres_url) as j, journal.open(postgres_url) as other:
+    with journal.open(postgres_url, create=True) as j, journal.open(postgres_url) as other:
 
         def decide(reader: Reader, _: object) -> Write:
             if reader.get([STEPS + encode_key("contested")]) == [None]:

@@ -61,7 +61,7 @@ KEY = b"\x01key"
 def store(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Store]:
     location: Any = {"memory": ":memory:", "lmdb": tmp_path / "journal"}.get(request.param)
     url_fixture = "postgres_url" if request.param == "new-schema" else "empty_postgres_journal"
-    with journal.open(location or request.getfixturevalue(url_fixture)) as j:
+    with journal.open(location or request.getfixturevalue(url_fixture), create=True) as j:
         yield j._store
         if j._store.closed_reason is None:
             assert list(j.store.verify()) == []

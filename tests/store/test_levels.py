@@ -35,7 +35,7 @@ pytestmark = pytest.mark.slow
 @pytest.fixture
 def location(new_journal_location: Callable[[], str]) -> str:
     location = new_journal_location()
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         j.append("orders", "book", op_id="1")
     return location
 
@@ -86,14 +86,14 @@ def test_level_that_is_raised_just_before_the_owner_registers_is_refused(
 
 
 def test_open_waits_for_a_transaction_that_raises_the_level(postgres_url: str, postgres_server: str) -> None:
-    journal.open(postgres_url).close()
+    journal.open(postgres_url, create=True).close()
     [(schema,)] = sql(postgres_url, "SELECT current_schema()")
     waiting = f"SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query LIKE '%%{schema}%%manage%%'"
 
     with ThreadPoolExecutor(1) as pool:
         with connect(postgres_server) as later, later.transaction():
             later.execute(f"UPDATE {schema}.header SET level = 4")
-            opening = pool.submit(journal.open, postgres_url)
+            opening = pool.submit(journal.open, postgres_url, create=True)
             wait_until(lambda: opening.done() or sql(postgres_url, waiting))
 
         assert isinstance(opening.exception(), UnsupportedFormatError)

@@ -59,7 +59,7 @@ def test_format_7_is_refused_and_left_unchanged(format_7: str, tmp_path: Path) -
     before = contents(format_7)
     target = tmp_path / "target"
     calls: list[Callable[[], object]] = [
-        lambda: journal.open(format_7),
+        lambda: journal.open(format_7, create=True),
         lambda: journal.open(format_7, readonly=True),
         lambda: journal.verify(format_7),
         lambda: journal.restore(format_7, target),
@@ -81,7 +81,7 @@ def test_format_7_is_refused_and_left_unchanged(format_7: str, tmp_path: Path) -
 @pytest.mark.slow
 @pytest.mark.postgres
 def test_schema_whose_header_has_no_format_is_refused(postgres_url: str) -> None:
-    journal.open(postgres_url).close()
+    journal.open(postgres_url, create=True).close()
     sql(postgres_url, "ALTER TABLE header DROP format_version, DROP level")
 
     with pytest.raises(UnsupportedFormatError, match=r"found format 3\. This version cannot read"):
@@ -93,7 +93,7 @@ def test_json_from_a_hook_is_stored_without_outer_spaces(tmp_path: Path) -> None
         "enc_hook": lambda value: msgspec.Raw(f' "{value}"\n'),
         "dec_hook": lambda cls, text: cls(text),
     }
-    with journal.open(tmp_path, events=Fraction, **hooks) as j:
+    with journal.open(tmp_path, create=True, events=Fraction, **hooks) as j:
         j.append("shares", Fraction(1, 3), op_id="1")
 
     assert b',"1/3",' in (tmp_path / "data.mdb").read_bytes()
@@ -103,7 +103,7 @@ def test_json_from_a_hook_is_stored_without_outer_spaces(tmp_path: Path) -> None
 def test_stored_payload_with_outer_spaces_is_verified_and_copied(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with journal.open(tmp_path / "journal") as j:
+    with journal.open(tmp_path / "journal", create=True) as j:
         with monkeypatch.context() as patch:
             patch.setattr("journal._log.append.encode_operation", lambda *_: (b" [1,false,1] \n", [1, False, 1]))
             j.append_all("numbers", [("1", [1, False, 1])])
@@ -117,7 +117,7 @@ def test_stored_payload_with_outer_spaces_is_verified_and_copied(
 
 @pytest.mark.slow
 def test_submission_record_is_verified_and_copied(new_journal_location: Callable[[], str], tmp_path: Path) -> None:
-    with journal.open(new_journal_location()) as j:
+    with journal.open(new_journal_location(), create=True) as j:
         j.append("orders", "book", op_id="1")
         rows.commit(j, records=[SubmissionRecord("orders", 1, "1", at=0)])
         j.append("orders", "pen", op_id="2")
@@ -133,7 +133,7 @@ def test_writer_notices_an_upcast_that_a_required_tag_does_not_mark(
 ) -> None:
     with monkeypatch.context() as patch:
         patch.setattr(DeclaredTag, "stored_names", property(lambda tag: sorted(tag.class_names | tag.upcast_keys)))
-        with journal.open(tmp_path, **lowercasing("Registered")) as j:
+        with journal.open(tmp_path, create=True, **lowercasing("Registered")) as j:
             j.execute(register, "1", "ann", key="1")
 
     with journal.open(tmp_path, **CASE_SENSITIVE["tagged struct"].options) as j:
@@ -173,7 +173,7 @@ def test_type_that_was_recorded_without_upcast_keys_is_compared(tmp_path: Path) 
     shape = {"classes": [letter], "roots": [0], "is_sole": True}
     history = {"use": ["event", ""], "name": "Letter", "shapes": [shape], "incarnation": ""}
     key = META + b"shapes/" + digest(msgspec.msgpack.encode([history["use"], history["name"]]))
-    with journal.open(tmp_path) as j:
+    with journal.open(tmp_path, create=True) as j:
         j.append("letters", {"recipient": "ann"}, op_id="1")
         rows.commit(j, rows=[(key, msgspec.msgpack.encode(history))])
 

@@ -67,7 +67,7 @@ def level_of(location: str | Path) -> int:
 
 
 def open_and_close(location: str) -> None:
-    journal.open(location).close()
+    journal.open(location, create=True).close()
 
 
 def create_or_migrate(location: str) -> None:
@@ -91,7 +91,7 @@ def test_new_journal_has_the_level(new_journal_location: Callable[[], str], upgr
 def test_level_stays_until_the_earlier_release_has_ended(
     location: str, old: Interpreter, upgrade: Callable[[str], None], is_killed: bool
 ) -> None:
-    old.run("j = journal.open(location)")
+    old.run("j = journal.open(location, create=True)")
 
     for number in 2, 3:  # At first, the old process hasn't written anything.
         with pytest.raises(JournalBusyError, match="Stop every process of that release"):
@@ -113,7 +113,7 @@ def test_earlier_release_is_kept_out_by_a_writer_but_not_by_a_reader(
 ) -> None:
     with journal.open(location, readonly=True) as j:
         j.store.backup(tmp_path / "backup")
-    old.run("journal.open(location).close()")
+    old.run("journal.open(location, create=True).close()")
 
     open_and_close(location)
 
@@ -125,7 +125,7 @@ def test_restored_and_moved_copies_have_the_level(
     location: str, old: Interpreter, new_journal_location: Callable[[], str], tmp_path: Path
 ) -> None:
     restored, moved = new_journal_location(), new_journal_location()
-    old.run(f"with journal.open(location) as j: j.store.backup({str(tmp_path / 'backup')!r})")
+    old.run(f"with journal.open(location, create=True) as j: j.store.backup({str(tmp_path / 'backup')!r})")
 
     journal.restore(tmp_path / "backup", restored)
     open_and_close(restored)
@@ -138,7 +138,7 @@ def test_earlier_release_that_opens_during_the_raise_undoes_it(
     postgres_url: str, old: Interpreter, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def list_owners_too_early(*_: object) -> list[object]:
-        old.run("j = journal.open(location)")
+        old.run("j = journal.open(location, create=True)")
         return []
 
     create_with(old, postgres_url)
@@ -163,7 +163,7 @@ def test_earlier_release_that_died_on_another_host_must_be_retired(postgres_url:
 
 
 def test_raise_that_a_failover_has_lost_is_repeated_before_the_next_write(postgres_url: str) -> None:
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         j.append("orders", "book", op_id="1")
         sql(postgres_url, "INSERT INTO heartbeats VALUES (7, 'old-pod', 1, 0, '')")
         sql(postgres_url, "UPDATE header SET level = 2, timeline = 'another'")
@@ -218,10 +218,10 @@ def test_journal_without_any_space_opens_and_its_first_write_raises_the_level(
 
     path = create_with(old, str(tmp_path / "shop"))
     monkeypatch.setattr(Headroom, "admit", find_no_space)
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         assert j.sequence("orders") == 1
         monkeypatch.undo()
-        old.run("j = journal.open(location)")
+        old.run("j = journal.open(location, create=True)")
         with pytest.raises(JournalBusyError, match="Stop every process of that release"):
             j.append("orders", "pen", op_id="2")
 
@@ -241,14 +241,14 @@ def test_level_reaches_the_mirror_and_survives_its_removal(
     path = create_with(old, str(tmp_path / "shop"), str(mirror))
 
     upgrade(path)
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         j.append("orders", "pen", op_id="2")
     journal.restore(mirror, tmp_path / "restored")
     assert run("store", "stop-mirror", path, "--forget").exit_code == 0
 
     for location in path, tmp_path / "restored":
         assert level_of(location) == LEVEL
-        with journal.open(location) as j:
+        with journal.open(location, create=True) as j:
             assert j.sequence("orders") == 2
 
 
@@ -257,7 +257,7 @@ def test_mirror_is_not_started_while_an_earlier_release_has_the_journal_open(tmp
     mirror = tmp_path / "mirror"
     mirror.mkdir()
     path = create_with(old, str(tmp_path / "shop"))
-    old.run("j = journal.open(location)")
+    old.run("j = journal.open(location, create=True)")
 
     assert "Stop every process of that release" in run("store", "start-mirror", path, mirror).output
     assert list(mirror.iterdir()) == []

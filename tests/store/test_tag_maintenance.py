@@ -29,7 +29,7 @@ ANN = tag_value_key("username", "ann")
 
 
 def open_tagged(location: Path | str, **options: Any) -> Journal:
-    return journal.open(location, events=Registered, tags=[by_name], **options)
+    return journal.open(location, create=True, events=Registered, tags=[by_name], **options)
 
 
 def fill(j: Journal) -> None:
@@ -171,7 +171,7 @@ def test_verify_reports_a_row_that_no_version_writes(tmp_path: Path, key: bytes)
 
 def test_logs_cover_the_changes_of_tags(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     path, log = tmp_path / "journal", tmp_path / "log.jsonl"
-    with journal.open(path, events=Registered, logger=json_logger(log)) as untagged:
+    with journal.open(path, create=True, events=Registered, logger=json_logger(log)) as untagged:
         untagged.append("user-0", Registered("eve"), op_id="0")
         untagged.store.backup(tmp_path / "backup")
     with open_tagged(path, logger=json_logger(log)) as j:

@@ -34,7 +34,7 @@ RED, BLUE = tag_value_key("colour", "red"), tag_value_key("colour", "blue")
 @pytest.fixture(params=["memory", "lmdb", pytest.param("postgres", marks=pytest.mark.postgres)])
 def j(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Journal]:
     location: Any = {"memory": ":memory:", "lmdb": tmp_path / "journal"}.get(request.param)
-    with journal.open(location or request.getfixturevalue("empty_postgres_journal")) as j:
+    with journal.open(location or request.getfixturevalue("empty_postgres_journal"), create=True) as j:
         yield j
 
 

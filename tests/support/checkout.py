@@ -25,7 +25,7 @@ class Checkout:
 
     def cause_incident(self) -> None:
         """Let every charge go wrong, and then repair the network and the API key."""
-        with journal.open(self.location) as j:
+        with journal.open(self.location, create=True) as j:
             j.append("killed", {}, op_id="killed")
             command = [sys.executable, "-m", __name__, str(self.location.parent)]
             assert subprocess.run(command, cwd=Path(__file__).parents[2], check=False).returncode == 9
@@ -39,7 +39,7 @@ class Checkout:
 
     def assert_cleared(self) -> None:
         """Check that each card reached the provider once, except that of the order whose stock was released."""
-        with journal.open(self.location) as j:
+        with journal.open(self.location, create=True) as j:
             self.recover(j)
             assert j.admin.attention() == j.admin.attention(failed=True) == []
         charged = [*REFUSED, *EXPIRED, *DECLINED, "killed"]
@@ -84,4 +84,4 @@ class Checkout:
 
 if __name__ == "__main__":
     shop = Checkout(Path(sys.argv[1]))
-    shop.recover(journal.open(shop.location))
+    shop.recover(journal.open(shop.location, create=True))

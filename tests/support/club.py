@@ -46,7 +46,7 @@ class Club:
         self.incidents: dict[str, Callable[[], object]] = {}
 
     def open(self, location: str | Path, **options: Any) -> Journal:
-        return journal.open(location, clock=self.clock, grace=0, **options)
+        return journal.open(location, create=True, clock=self.clock, grace=0, **options)
 
     def enrol(self, j: Journal) -> None:
         """Send the requests of three members, of whom Cy leaves again. They are safe to repeat."""

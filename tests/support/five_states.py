@@ -18,7 +18,7 @@ JOURNAL = "shop.journal"
 @contextlib.contextmanager
 def healthy(folder: Path) -> Iterator[journal.Journal]:
     """Run a consumer that has handled every event, next to a timer that isn't due."""
-    with journal.open(folder / JOURNAL) as j:
+    with journal.open(folder / JOURNAL, create=True) as j:
         tenants = Tenants(j)
         set_expiry(j, "ann", days=1)
         tenants.append("ann-1", "bob-1")
@@ -30,7 +30,7 @@ def healthy(folder: Path) -> Iterator[journal.Journal]:
 @contextlib.contextmanager
 def uncertain_effect(folder: Path) -> Iterator[journal.Journal]:
     """Let a request time out that isn't idempotent, with another event of its stream waiting behind it."""
-    with journal.open(folder / JOURNAL, grace=0) as j:
+    with journal.open(folder / JOURNAL, create=True, grace=0) as j:
         tenants = Tenants(j)
         tenants.at_most_once.add("bob")
         tenants.errors["bob-1"] = TimeoutError("no answer")
@@ -52,7 +52,7 @@ def outage(folder: Path) -> Iterator[journal.Journal]:
     def intents(event: journal.Committed) -> list[journal.Intent]:
         return [journal.Intent(event.effect_key("post"), time_out, reconcile=time_out)]
 
-    with journal.open(folder / JOURNAL, clock=lambda: time.time_ns() - 600 * 10**9) as j:
+    with journal.open(folder / JOURNAL, create=True, clock=lambda: time.time_ns() - 600 * 10**9) as j:
         Tenants(j).append("ann-1", "bob-1", "cat-1", "dan-1", "eve-1", "fay-1")
     with journal.open(folder / JOURNAL, grace=3_600) as j:
         tenants = Tenants(j)
@@ -72,7 +72,7 @@ def failing_timer(folder: Path) -> contextlib.AbstractContextManager[journal.Jou
 def restore(folder: Path) -> Iterator[journal.Journal]:
     """Restore a backup without confirming it. The service's log is `old.log` in the folder."""
     RestoredPayouts(folder, folder / JOURNAL)
-    with journal.open(folder / JOURNAL) as j:
+    with journal.open(folder / JOURNAL, create=True) as j:
         yield j
 
 

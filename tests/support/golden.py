@@ -30,7 +30,13 @@ def build(directory: Path) -> None:
     """Create a journal whose rows are the same on every run."""
     with patch("os.urandom", lambda size: bytes(range(size))), patch.object(owners, "claim", lambda _: OWNER):
         j = journal.open(
-            directory, state=REDUCER, clock=lambda: START, _map_size=2**20, logger=RecordingLogger(), grace=0
+            directory,
+            create=True,
+            state=REDUCER,
+            clock=lambda: START,
+            _map_size=2**20,
+            logger=RecordingLogger(),
+            grace=0,
         )
     with j:
         j.append_all("compacted", [("1", {"a": 1, "b": 2}), ("2", None)])
@@ -55,7 +61,9 @@ def build(directory: Path) -> None:
 def erasure_rows(directory: Path) -> dict[str, str]:
     """Erase a stream with an effect and a step in a new journal, and return its indexes and its log."""
     with patch("os.urandom", lambda size: bytes(range(size))), patch.object(owners, "claim", lambda _: OWNER):
-        j = journal.open(directory, clock=lambda: START, _map_size=2**20, logger=RecordingLogger(), grace=0)
+        j = journal.open(
+            directory, create=True, clock=lambda: START, _map_size=2**20, logger=RecordingLogger(), grace=0
+        )
     with j:
         j.append("ann", {"name": "Ann"}, op_id="1")
         (event,) = j.read("ann")
@@ -68,7 +76,9 @@ def erasure_rows(directory: Path) -> dict[str, str]:
 def replica_rows(directory: Path) -> dict[str, str]:
     """Bind a replica in a new journal, and return the rows of its streams and its log."""
     with patch("os.urandom", lambda size: bytes(range(size))):
-        j = journal.open(directory, clock=lambda: START, _map_size=2**20, logger=RecordingLogger(), grace=0)
+        j = journal.open(
+            directory, create=True, clock=lambda: START, _map_size=2**20, logger=RecordingLogger(), grace=0
+        )
     with j:
         j.append("orders", 1, op_id="1", actor="ann", replica="phone")
     return {key: value for key, value in hex_rows(directory).items() if key >= IDENTITIES.hex()}
@@ -82,7 +92,9 @@ def tag_rows(directory: Path) -> dict[str, str]:
     """Build a tag in a new journal, add an event, and reset its stream. Return the rows of tags and the log."""
     by_name = journal.Tag("username", Registered, lambda event: event.name)
     with patch("os.urandom", lambda size: bytes(range(size))):
-        j = journal.open(directory, events=Registered, tags=[by_name], clock=lambda: START, logger=RecordingLogger())
+        j = journal.open(
+            directory, create=True, events=Registered, tags=[by_name], clock=lambda: START, logger=RecordingLogger()
+        )
     with j:
         j.append("users", Registered("ann"), op_id="1")
         list(j.read(by_name("ann")))
@@ -94,7 +106,10 @@ def tag_rows(directory: Path) -> dict[str, str]:
 
 def gap_rows(directory: Path) -> dict[str, str]:
     """Open the backup of a new journal, and return its indexes and its log."""
-    with patch("os.urandom", lambda size: bytes(range(size))), journal.open(directory / "original", grace=0) as j:
+    with (
+        patch("os.urandom", lambda size: bytes(range(size))),
+        journal.open(directory / "original", create=True, grace=0) as j,
+    ):
         j.store.backup(directory / "copy")
     with patch("time.time_ns", lambda: START):
         journal.open(directory / "copy", clock=lambda: START, logger=RecordingLogger()).close()

@@ -47,7 +47,7 @@ class Invoices:
     def j(self) -> Journal:
         """The journal, which is reopened after `close`."""
         if self._journal is None:
-            self._journal = journal.open(self.location, clock=self.clock, **self._options)
+            self._journal = journal.open(self.location, create=True, clock=self.clock, **self._options)
         return self._journal
 
     @property
@@ -127,7 +127,7 @@ class Outage:
         import httpx
 
         self._client = self._stack.enter_context(httpx.Client(base_url=self._serve(), trust_env=False, timeout=60))
-        with journal.open(self.location) as j:
+        with journal.open(self.location, create=True) as j:
             for invoice in self.INVOICES:
                 j.append("reminders", invoice, op_id=f"remind-{invoice}")
                 self._recover(j)
@@ -140,7 +140,7 @@ class Outage:
 
     def assert_cleared(self) -> None:
         """Run the consumer, and check that no operator is needed and that each mail was delivered once."""
-        with journal.open(self.location) as j:
+        with journal.open(self.location, create=True) as j:
             self._recover(j)
             assert not j.admin.status().needs_operator
         assert sorted(self.mails) == list(self.INVOICES)

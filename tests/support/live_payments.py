@@ -85,5 +85,5 @@ def open_with(api: str, location: str, **options: Any) -> Iterator[Journal]:
     """Open a journal with the "sync" or the "async" API. Its methods block in both cases."""
     with contextlib.closing(AsyncFacade()) as facade:
         opener: Any = facade if api == "async" else journal
-        with opener.open(location, grace=0, **options) as j:
+        with opener.open(location, create=True, grace=0, **options) as j:
             yield j

@@ -117,7 +117,7 @@ def call(
             raise NotPerformed("no record")
         return found
 
-    with journal.open(path, grace=0, **settings) as j:
+    with journal.open(path, create=True, grace=0, **settings) as j:
         report("opened")
         if wait:
             read_command()
@@ -155,7 +155,7 @@ def append(
     after: str = "",
 ) -> None:
     """Append one operation per ID and report each result."""
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         report("opened")
         if wait:
             read_command()
@@ -177,7 +177,7 @@ def append_with_state(path: str, *, provider: str, version: int, snapshot_every:
     reducer = journal.Reducer(
         lambda: 0, lambda state, entry: state - entry["n"], int, snapshot_every=snapshot_every, version=version
     )
-    with journal.open(path, state=reducer) as j:
+    with journal.open(path, create=True, state=reducer) as j:
         while number := read_command():
             j.append("s", {"n": int(number)}, op_id=number)
             report("loaded", state=j.load("s").state)
@@ -186,7 +186,7 @@ def append_with_state(path: str, *, provider: str, version: int, snapshot_every:
 def tally(path: str, *, provider: str, fields: list[str], snapshot_every: int) -> None:
     """Append each number received, or compact on "compact", and report the state."""
     reducer = sum_reducer(*fields, snapshot_every=snapshot_every, upgrade=lambda old: {f: old[f] for f in fields})
-    with journal.open(path, state=reducer) as j:
+    with journal.open(path, create=True, state=reducer) as j:
         while command := read_command():
             try:
                 if command == "compact":
@@ -200,7 +200,7 @@ def tally(path: str, *, provider: str, fields: list[str], snapshot_every: int) -
 
 def flood(path: str, *, provider: str) -> None:
     """Append until killed."""
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         report("opened")
         count = 0
         while True:
@@ -211,7 +211,7 @@ def flood(path: str, *, provider: str) -> None:
 def look(path: str, *, provider: str, options: dict[str, Any] | None = None) -> None:
     """Report the contents of the journal, or the error from opening it."""
     try:
-        with journal.open(path, **(options or {})) as j:
+        with journal.open(path, create=True, **(options or {})) as j:
             operations = [[c.stream, c.sequence, c.position, c.data] for c in j.read()]
             records = [[r.key, r.phase, r.attempts, r.proof] for r in j.effects()]
             report("looked", head=j.head(), operations=operations, records=records)
@@ -221,7 +221,7 @@ def look(path: str, *, provider: str, options: dict[str, Any] | None = None) -> 
 
 def write(path: str, *, provider: str) -> None:
     """Append each command received and save a cursor with the same name."""
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         report("opened")
         while command := read_command():
             c = j.append("written", command, op_id=command)
@@ -235,7 +235,7 @@ def _exit_status(child: int) -> int:
 
 def fork_use(path: str, *, provider: str) -> None:
     """Call each method of an inherited handle in a forked child and report the exit status."""
-    j = journal.open(path)
+    j = journal.open(path, create=True)
     j.append("s", 1, op_id="before")
     operations, effects, findings = j.read(), j.effects(), j.store.verify()
     calls: dict[str, Callable[[], Any]] = {
@@ -283,7 +283,7 @@ def fork_use(path: str, *, provider: str) -> None:
 
 def fork_open(path: str, *, provider: str) -> None:
     """Fork with an open journal, then reopen it and append in the child."""
-    j = journal.open(path)
+    j = journal.open(path, create=True)
     j.append("s", "before", op_id="before")
     child = os.fork()
     if child == 0:
@@ -298,7 +298,7 @@ def fork_open(path: str, *, provider: str) -> None:
 
 def fork_busy(path: str, *, provider: str) -> None:
     """Fork repeatedly while a thread appends. Each child reopens the journal and appends."""
-    j = journal.open(path)
+    j = journal.open(path, create=True)
     stop = threading.Event()
     counts: list[int] = []
 
@@ -332,7 +332,7 @@ def fork_busy(path: str, *, provider: str) -> None:
 
 def close_before_the_child(path: str, *, provider: str) -> None:
     """Fork with an open journal and close it while the child is still alive."""
-    j = journal.open(path)
+    j = journal.open(path, create=True)
     child = os.fork()
     if child == 0:
         while read_command():
@@ -345,7 +345,7 @@ def close_before_the_child(path: str, *, provider: str) -> None:
 
 def hold(path: str, *, provider: str, readonly: bool) -> None:
     """Keep the journal open until a command is received."""
-    with journal.open(path, readonly=readonly):
+    with journal.open(path, create=True, readonly=readonly):
         report("opened")
         read_command()
     report("closed")
@@ -354,7 +354,7 @@ def hold(path: str, *, provider: str, readonly: bool) -> None:
 
 def fork_and_replace(path: str, *, provider: str) -> None:
     """Fork repeatedly while a thread replaces the data file. Each child reopens the journal and appends."""
-    j = journal.open(path)
+    j = journal.open(path, create=True)
     for index in range(50):
         j.append("s", index, op_id=str(index))
     rejected: list[JournalError] = []
@@ -390,7 +390,7 @@ def fork_and_replace(path: str, *, provider: str) -> None:
 
 def grow(path: str, *, provider: str) -> None:
     """Append 40 operations of 1 MiB each."""
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         for index in range(40):
             j.append("large", "x" * 1024 * 1024, op_id=str(index))
         report("grown", head=j.head())
@@ -399,7 +399,7 @@ def grow(path: str, *, provider: str) -> None:
 def contend(path: str, *, provider: str, method: str) -> None:
     """Commit from 16 threads with the shortest possible thread switch interval."""
     sys.setswitchinterval(1e-6)
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
 
         def work(number: int) -> None:
             for index in range(60):
@@ -419,7 +419,7 @@ def contend(path: str, *, provider: str, method: str) -> None:
 def clear_and_rerun(path: str, *, provider: str, key: Any) -> None:
     """Clear an effect and run it again, with this PID as proof."""
     effect_key = to_key(key)
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         j.clear_effect(effect_key, reason="retry")
         outcome = j.effect(effect_key, run=os.getpid, reconcile=lambda: None)
         assert isinstance(outcome, Accepted)
@@ -428,7 +428,7 @@ def clear_and_rerun(path: str, *, provider: str, key: Any) -> None:
 
 def prune(path: str, *, provider: str, name: str, count: int) -> None:
     """Run effects on shared keys while pruning, and report how many ran or were skipped."""
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         report("opened")
         read_command()
         ran: list[int] = []
@@ -451,7 +451,7 @@ def prune(path: str, *, provider: str, name: str, count: int) -> None:
 def try_values(path: str, *, provider: str) -> None:
     """Pass a deeply nested value to each method and report the errors."""
     deep = nested(100_000)
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         report("opened")
         attempts: dict[str, Callable[[], Any]] = {
             "append": lambda: j.append("s", deep, op_id="1"),
@@ -470,14 +470,14 @@ def try_values(path: str, *, provider: str) -> None:
 
 
 def wait_for_ever(path: str, *, provider: str) -> None:
-    with journal.open(path):
+    with journal.open(path, create=True):
         report("opened")
         while read_command():
             time.sleep(0)
 
 
 def compact(path: str, *, provider: str, stream: str, through: int) -> None:
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         report("compacted", floor=j.store.compact(stream, through))
 
 
@@ -487,7 +487,7 @@ def consume(path: str, *, provider: str) -> None:
     def intents(event: journal.Committed) -> list[journal.Intent]:
         return [journal.Intent(event.effect_key("mail"), lambda: report("sent", op_id=event.op_id))]
 
-    with journal.open(path) as j, j.consumer("mail", intents=intents, start="beginning") as done:
+    with journal.open(path, create=True) as j, j.consumer("mail", intents=intents, start="beginning") as done:
         done.result()
 
 
@@ -507,7 +507,7 @@ def old_release(path: str, *, provider: str, concurrency: int) -> None:
 
     applied = [0]
     with (
-        journal.open(path, events=Ordered | Cancelled) as j,
+        journal.open(path, create=True, events=Ordered | Cancelled) as j,
         j.consumer("mail", intents=intents, start="beginning", concurrency=concurrency),
         j.projection("orders", apply=lambda page: applied.append(page[-1].position), checkpoint=lambda: applied[-1]),
     ):

@@ -201,7 +201,7 @@ def reusable_schema(postgres_server: str) -> Iterator[tuple[str, Any]]:
     """Provide the URL of this worker's journal, and a connection to it."""
     schema = f"test_{secrets.token_hex(6)}"
     url = with_schema(postgres_server, schema)
-    journal.open(url).close()
+    journal.open(url, create=True).close()
     with connect(url, autocommit=True) as connection:
         yield url, connection
         connection.execute(f"DROP SCHEMA {schema} CASCADE")

@@ -22,7 +22,7 @@ def hang():
     print(flush=True)
     sys.stdin.read()
 
-j = journal.open(sys.argv[1], clock=lambda: time.time_ns() - {_WEEK_NANOSECONDS})
+j = journal.open(sys.argv[1], create=True, clock=lambda: time.time_ns() - {_WEEK_NANOSECONDS})
 with j.consumer(
     sys.argv[2],
     start="beginning",
@@ -43,7 +43,7 @@ class Receipts:
 
     def order(self, *addresses: object) -> None:
         """Append an order from a week ago for each address. The consumer can decode only strings."""
-        with journal.open(self.location, clock=lambda: time.time_ns() - _WEEK_NANOSECONDS) as j:
+        with journal.open(self.location, create=True, clock=lambda: time.time_ns() - _WEEK_NANOSECONDS) as j:
             j.append_all("orders", [(f"order-{address}", address) for address in addresses])
 
     @contextlib.contextmanager
@@ -52,7 +52,7 @@ class Receipts:
         retry = journal.Retry(stuck_after=1, initial=3_600, maximum=3_600)
         offset = weeks_ago * _WEEK_NANOSECONDS
         with (
-            journal.open(self.location, events=str, clock=lambda: time.time_ns() - offset) as j,
+            journal.open(self.location, create=True, events=str, clock=lambda: time.time_ns() - offset) as j,
             j.consumer(self.name, intents=self._intents, start="beginning", retry=retry),
         ):
             wait_until(lambda: status_of(j).is_running)
@@ -72,12 +72,12 @@ class Receipts:
 
     def recover(self, **options: Any) -> journal.Settled:
         """Run a program that calls `recover` once and ends. The options are those of `journal.open`."""
-        with journal.open(self.location, events=str, **options) as j:
+        with journal.open(self.location, create=True, events=str, **options) as j:
             return j.recover(self.name, intents=self._intents)
 
     def leave_uncertain(self, logger: Any) -> None:
         """Stop `recover` at an uncertain mail, and log every record."""
-        with journal.open(self.location, logger=logger) as j:
+        with journal.open(self.location, create=True, logger=logger) as j:
             j.append("orders", "slow", op_id="order-slow")
         self.recover(logger=logger)  # The mail times out.
         self.recover(logger=logger)  # It has no lookup.

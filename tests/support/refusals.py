@@ -22,7 +22,7 @@ class RefusedShop:
 
     def __init__(self, path: Path, *, found: str | None, has_lookup: bool = True) -> None:
         self.clock = ManualClock()
-        self.j = journal.open(path, clock=self.clock)
+        self.j = journal.open(path, create=True, clock=self.clock)
         self.requests = 0
         self.shipped = 0
         self._path = path

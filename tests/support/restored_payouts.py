@@ -13,7 +13,7 @@ class RestoredPayouts:
     def __init__(self, folder: Path, copy: Path | str) -> None:
         self.log = folder / "old.log"
         self.sent: list[tuple[str, str]] = []
-        with journal.open(folder / "live", logger=json_logger(self.log)) as j:
+        with journal.open(folder / "live", create=True, logger=json_logger(self.log)) as j:
             for number in range(12):
                 j.append("payouts", {}, op_id=f"payout-{number}")
             j.store.backup(folder / "backup")

@@ -45,7 +45,7 @@ class Shop:
     def j(self) -> journal.Journal:
         """The current journal, which is opened again after `close` or a restore."""
         if self._journal is None:
-            self._journal = journal.open(self.location, **self._options)
+            self._journal = journal.open(self.location, create=True, **self._options)
         return self._journal
 
     def close(self) -> None:
@@ -84,7 +84,7 @@ class Shop:
         self.close()
         self.location = self._targets.pop(0)
         journal.restore(self._backup, self.location, clock=self.clock)
-        self._journal = journal.open(self.location, **self._options)
+        self._journal = journal.open(self.location, create=True, **self._options)
 
     def doubt(self, key: str = "k") -> tuple[str | None, Any]:
         record = self.j.get_effect(key)

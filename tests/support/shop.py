@@ -33,7 +33,9 @@ class Shop(Workers):
         self.providers = Providers(self._on_event)
 
     def start(self, location: str | os.PathLike[str]) -> None:
-        self.journal = journal.open(location, clock=self.clock)  # This creates the journal, which the shop does not.
+        self.journal = journal.open(
+            location, create=True, clock=self.clock
+        )  # This creates the journal, which the shop does not.
         super().start(location)
 
     def stop(self) -> None:

@@ -15,7 +15,7 @@ HOSTILE_NAMES = ["--force", "\N{EN DASH}x", '"it\'s"  $(id)', '["a",1]', "a\n\x1
 def open_in_the_past(location: str, **ago: float) -> Journal:
     clock = ManualClock(datetime.now(UTC))
     clock.advance(-timedelta(**ago))
-    return journal.open(location, clock=clock)
+    return journal.open(location, create=True, clock=clock)
 
 
 def set_expiry(j: Journal, stream: str, **after: float) -> None:
@@ -30,7 +30,7 @@ def failing_timers(location: str, streams: list[str]) -> Iterator[Journal]:
         if "seat-7" in repr(arguments):
             raise Refused("the order is locked")
 
-    with journal.open(location, validate=validate) as j:
+    with journal.open(location, create=True, validate=validate) as j:
         for stream in streams:
             set_expiry(j, stream, seconds=-1)
         j.admin.fire_timers()

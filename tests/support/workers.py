@@ -212,6 +212,6 @@ def _serve(module: str, environment: dict[str, str], listener: socket.socket, ov
 def _override_open(clock: SharedClock, _service: ModuleType) -> contextlib.AbstractContextManager[object]:
     return mock.patch.multiple(
         journal,
-        open=partial(journal.open, clock=clock, grace=GRACE_SECONDS),
-        open_async=partial(journal.open_async, clock=clock, grace=GRACE_SECONDS),
+        open=partial(journal.open, create=True, clock=clock, grace=GRACE_SECONDS),
+        open_async=partial(journal.open_async, create=True, clock=clock, grace=GRACE_SECONDS),
     )

@@ -165,7 +165,7 @@ def test_status_names_the_process_of_the_oldest_running_effect(j: Journal, admin
 
 
 def test_journal_that_is_out_of_space_needs_an_operator(tmp_path: Path) -> None:
-    with journal.open(tmp_path, max_size=2**20) as j:
+    with journal.open(tmp_path, create=True, max_size=2**20) as j:
         assert not j.admin.status().is_full
 
         with pytest.raises(JournalFullError):

@@ -148,7 +148,7 @@ def test_refused_outbox_entry_needs_an_operator_and_is_erased_with_its_stream(j:
 
 
 def test_stream_erasure_covers_snapshots_old_epochs_and_effects(path: Path) -> None:
-    with journal.open(path, state=LAST) as j:
+    with journal.open(path, create=True, state=LAST) as j:
         j.append("bob", MARKER, op_id="old")
         j.store.reset("bob")
         event = j.append("bob", MARKER, op_id="1")
@@ -182,7 +182,7 @@ def test_stream_erasure_covers_snapshots_old_epochs_and_effects(path: Path) -> N
 @pytest.mark.slow
 @pytest.mark.postgres
 def test_proof_that_was_reported_late_is_erased(postgres_url: str) -> None:
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
 
         def send() -> str:
             j.admin.resolve("mail", Uncertain(), **BY)

@@ -17,7 +17,7 @@ BY: dict[str, Any] = {"actor": "ann", "reason": "ticket 7"}
 
 def test_calls_on_the_event_loop_raise_and_change_nothing(path: Path, tmp_path: Path) -> None:
     async def main() -> None:
-        async with journal.open_async(path) as j:
+        async with journal.open_async(path, create=True) as j:
             await j.append("orders", {}, op_id="1")
             calls: list[Callable[[], object]] = [
                 j.admin.status,
@@ -50,7 +50,7 @@ def test_calls_on_the_event_loop_raise_and_change_nothing(path: Path, tmp_path: 
 @pytest.mark.parametrize("method", ["log", "verify"])
 def test_iterator_from_another_thread_raises_on_the_event_loop(path: Path, method: str) -> None:
     async def main() -> None:
-        async with journal.open_async(path) as j:
+        async with journal.open_async(path, create=True) as j:
             items = await asyncio.to_thread(getattr(j.store, method))
 
             with pytest.raises(RuntimeError, match=r"asyncio\.to_thread"):
@@ -61,7 +61,7 @@ def test_iterator_from_another_thread_raises_on_the_event_loop(path: Path, metho
 
 def test_calls_work_through_to_thread(path: Path) -> None:
     async def main() -> None:
-        async with journal.open_async(path) as j:
+        async with journal.open_async(path, create=True) as j:
             event = await j.append("orders", {}, op_id="1")
 
             assert not (await asyncio.to_thread(j.admin.status)).needs_operator
@@ -79,7 +79,7 @@ def test_calls_work_in_an_effect_of_an_async_consumer(path: Path, tmp_path: Path
         return [erased, j.store.reset("contact-7"), len(list(j.store.verify()))]
 
     async def main() -> None:
-        async with journal.open_async(path) as j:
+        async with journal.open_async(path, create=True) as j:
 
             def run_plain() -> list[int]:
                 return clean_up(j)
@@ -102,7 +102,7 @@ def test_calls_work_in_an_effect_of_an_async_consumer(path: Path, tmp_path: Path
 
 def test_blocking_journal_works_on_an_event_loop_as_in_a_notebook(path: Path) -> None:
     async def main() -> None:
-        with journal.open(path) as j:
+        with journal.open(path, create=True) as j:
             assert not j.admin.status().needs_operator
             assert list(j.store.verify()) == []
 

@@ -25,7 +25,7 @@ LOST = NotPerformed("not in the provider's log")
 
 @pytest.fixture
 def j(empty_postgres_journal: str, clock: Clock) -> Iterator[Journal]:
-    with journal.open(empty_postgres_journal, clock=clock, grace=0) as opened:
+    with journal.open(empty_postgres_journal, create=True, clock=clock, grace=0) as opened:
         opened.append("orders", {}, op_id="7")
         yield opened
 
@@ -41,7 +41,7 @@ def cut_off(j: Journal, empty_postgres_journal: str, clock: Clock) -> CutOff:
     def block(answer: object = "first", **options: Any) -> Iterator[None]:
         provider = BlockingStub(answer)
         silent = OwnerStatus(1, is_silent=True)
-        with journal.open(empty_postgres_journal, clock=clock, grace=0) as other:
+        with journal.open(empty_postgres_journal, create=True, clock=clock, grace=0) as other:
             call = BackgroundCall(lambda: charge(other, provider, **options))
             provider.wait_until_entered()
             try:

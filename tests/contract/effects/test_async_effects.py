@@ -29,7 +29,7 @@ def test_decline_in_a_task_group_is_permanent_only_if_it_is_unwrapped(path: Path
             raise declines.exceptions[0] from None
 
     async def main() -> None:
-        async with journal.open_async(path) as j:
+        async with journal.open_async(path, create=True) as j:
             with pytest.raises(EffectUnresolvedError):
                 await j.effect("wrapped", run=charge, permanent=Declined)
             with pytest.raises(EffectFailedError, match="failed permanently"):
@@ -45,7 +45,7 @@ def test_remaining_time_falls_while_an_effect_awaits(path: Path) -> None:
         remaining.extend([first, current_attempt().remaining])
 
     async def main() -> None:
-        async with journal.open_async(path) as j:
+        async with journal.open_async(path, create=True) as j:
             await j.effect("charge", run=charge, run_timeout=3600)
 
     remaining: list[float | None] = []

@@ -69,7 +69,7 @@ def test_reconcile_result_is_recorded(path: Path, style: str, answer: Any) -> No
         return answer
 
     async def main() -> None:
-        async with journal.open_async(path, grace=0) as a:
+        async with journal.open_async(path, create=True, grace=0) as a:
             await leave_open(a)
             outcome = await a.effect("k", run=styled(style, lambda: "retried"), reconcile=styled(style, reconcile))
             phases = [event.phase for event in await asyncio.to_thread(a.store.history, "k")][2:]
@@ -92,7 +92,7 @@ def test_signal_has_key_attempt_and_deadline(path: Path, style: str) -> None:
     seen: list[Any] = []
 
     async def main() -> None:
-        async with journal.open_async(path, clock=Clock()) as a:
+        async with journal.open_async(path, create=True, clock=Clock()) as a:
             await leave_open(a, ("k", 1))
             before = time.monotonic()
             await a.effect(
@@ -123,7 +123,7 @@ def test_async_reconcile_is_signalled_on_timeout(path: Path) -> None:
         return "in time"
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             await leave_open(a)
             with pytest.raises(EffectUnresolvedError) as caught:
                 await a.effect("k", run=unused(), reconcile=reconcile, reconcile_timeout=0.05)
@@ -156,7 +156,7 @@ def test_sync_reconcile_is_signalled_on_timeout(path: Path, style: str) -> None:
     function = reconcile if style == "plain" else lambda: coroutine()  # noqa: PLW0108 - must not be a coroutine function
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             await leave_open(a)
             with pytest.raises(EffectUnresolvedError) as caught:
                 await a.effect("k", run=unused(), reconcile=function, reconcile_timeout=0.05)
@@ -172,7 +172,7 @@ def test_sync_reconcile_is_signalled_on_timeout(path: Path, style: str) -> None:
 def test_reconcile_ignoring_deadline_is_cancelled_after_grace_period(path: Path) -> None:
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             await leave_open(a)
             stopped = asyncio.Event()
 
@@ -198,7 +198,7 @@ def test_reconcile_that_raises_records_nothing(path: Path, style: str) -> None:
         raise error
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             await leave_open(a)
             with pytest.raises(EffectUnresolvedError) as caught:
                 await a.effect("k", run=unused(), reconcile=styled(style, reconcile))
@@ -230,7 +230,7 @@ def test_reconcile_continues_after_caller_is_cancelled(path: Path, style: str) -
     function = {"plain": plain, "coroutine": coroutine, "awaitable": awaitable, "object": coroutine}[style]
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             await leave_open(a)
             owner = asyncio.get_running_loop().create_task(a.effect("k", run=unused(), reconcile=function))
             await asyncio.to_thread(wait_for, entered)
@@ -265,7 +265,7 @@ def test_all_callbacks_can_be_sync_or_async(path: Path, style: str) -> None:
         ]
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             await a.append("s", 1, op_id="1")
             await leave_open(a, "uncertain")
             assert await a.step("step", make_callback("body", "value")) == "value"
@@ -290,7 +290,7 @@ def test_all_callbacks_can_be_sync_or_async(path: Path, style: str) -> None:
 def test_sync_api_rejects_coroutine_functions(path: Path) -> None:
 
     async def main() -> None:
-        async with journal.open_async(path) as a:
+        async with journal.open_async(path, create=True) as a:
             for call in (
                 lambda: a.sync.effect("k", run=failing, reconcile=unused()),
                 lambda: a.sync.effect("k", run=unused(), reconcile=failing),
@@ -314,7 +314,7 @@ def test_intents_are_called_once_for_each_operation_in_order(path: Path, style: 
         return [Intent(committed.effect_key("mail"), lambda: "sent")]
 
     async def main() -> None:
-        async with journal.open_async(path) as j:
+        async with journal.open_async(path, create=True) as j:
             await j.append_all("orders", [(str(number), number) for number in range(5)])
             assert (await j.recover(0, intents=styled(style, intents))).ran == 5
 

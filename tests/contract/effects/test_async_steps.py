@@ -96,7 +96,7 @@ class Scenario:
     async def _run_once(
         self, step: int, cancelling: CancelAt | None, action: Action, check: Action, before: Action | None
     ) -> None:
-        async with journal.open_async(self._path, clock=Clock(), grace=0) as a:
+        async with journal.open_async(self._path, create=True, clock=Clock(), grace=0) as a:
             if step:
                 try:
                     await check(a, f"n{step - 1}")

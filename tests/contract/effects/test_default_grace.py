@@ -102,7 +102,7 @@ def test_other_answers_count_at_once(
 
 @pytest.mark.parametrize("options", [{}, {"grace": 60}], ids=repr)
 def test_passing_the_default_period_changes_nothing(facade: Facade, path: Path, clock: Clock, options: Any) -> None:
-    with facade.open(path, clock=clock, **options) as j:
+    with facade.open(path, create=True, clock=clock, **options) as j:
         leave_open(j, "k")
 
         assert retry_at(j, Stub(NotPerformed())) == to_datetime(START + GRACE)

@@ -393,7 +393,7 @@ def test_sync_api_rejects_returned_coroutine(path: Path) -> None:
     async def charge(order: int) -> str:
         return f"receipt-{order}"
 
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         with pytest.raises(EffectUnresolvedError) as caught:
             j.effect("k", run=lambda: charge(7), reconcile=unused())
         with pytest.raises(EffectUnresolvedError):

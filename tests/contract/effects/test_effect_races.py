@@ -102,7 +102,7 @@ def test_success_is_recorded_if_a_failover_lost_the_intent_of_a_retry(j: Any) ->
 
 
 def test_stream_row_with_a_corrupt_key_length_is_reported(tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    with journal.open(tmp_path) as j:
+    with journal.open(tmp_path, create=True) as j:
         monkeypatch.setattr(j._store, "scan", Stub([Row(b"?" * 300, 0, problem="wrong checksum")], []))
 
         with pytest.raises(CorruptRecordError):

@@ -54,7 +54,7 @@ def test_exiting_process_keeps_ownership_until_dead(path: Path) -> None:
             threading.Event().wait()
 
         runs = threading.Event()
-        j = journal.open({str(path)!r})
+        j = journal.open({str(path)!r}, create=True)
         threading.Thread(target=lambda: j.effect("k", run=run, reconcile=lambda: None), daemon=True).start()
         runs.wait()
     """

@@ -166,7 +166,7 @@ def test_pruned_result_raises_pruned_error(j: Journal) -> None:
 
 
 def test_erased_result_raises_pruned_error(open_journal: Open, path: Path) -> None:
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         succeed(j)
         j.admin.erase_effect("k", actor="ann", reason="a request")
 
@@ -183,7 +183,7 @@ def restore(open_journal: Open, path: Path, tmp_path: Path) -> Iterator[Restore]
     logger = logging.Logger("shop", logging.INFO)  # noqa: LOG001 - not shared with other tests
 
     def lose(saved: list[Step], lost: list[Step]) -> Journal:
-        with journal.open(tmp_path / "original", logger=logger) as j:
+        with journal.open(tmp_path / "original", create=True, logger=logger) as j:
             j.append("orders", {}, op_id="7")
             for step in [*saved, lambda j: j.store.backup(tmp_path / "backup"), *lost]:
                 step(j)

@@ -12,7 +12,7 @@ from tests.support.postgres import connect
 
 def enqueue(path: Any, *events: Any) -> None:
     """Enqueue plain JSON. A local journal has entries only if it was restored from one on PostgreSQL."""
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         for number, event in enumerate(events, 1):
             if isinstance(path, str):
                 with connect(path) as connection:

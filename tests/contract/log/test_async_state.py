@@ -35,7 +35,7 @@ class BlockingReducer:
 
 @pytest.fixture
 def filled(path: Path) -> Path:
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         j.append_all("s", [("1", 1), ("2", 2)])
     return path
 
@@ -84,7 +84,7 @@ def test_hook_cannot_call_sync_or_async_api(path: Path) -> None:
             elif operation == "loop":
                 asyncio.run_coroutine_threadsafe(opened[0].head(), loop).result()
 
-        async with journal.open_async(path, validate=validate) as a:
+        async with journal.open_async(path, create=True, validate=validate) as a:
             opened.append(a)
             for operation in ("sync", "loop"):
                 with pytest.raises(InvalidOperationError) as caught:
@@ -111,7 +111,7 @@ def test_hook_exception_affects_only_its_own_task(path: Path, raised: type[BaseE
             return None
 
     async def main() -> list[Any]:
-        async with journal.open_async(path, validate=validate) as a:
+        async with journal.open_async(path, create=True, validate=validate) as a:
             positions = await asyncio.gather(*(append(a, number) for number in range(20)))
             return [number for number, position in enumerate(positions) if position is None]
 
@@ -126,7 +126,7 @@ def test_concurrent_appends_apply_each_operation_once(path: Path) -> None:
         return state + operation
 
     async def main() -> Any:
-        async with journal.open_async(path, state=Reducer(lambda: 0, apply, int, snapshot_every=7)) as a:
+        async with journal.open_async(path, create=True, state=Reducer(lambda: 0, apply, int, snapshot_every=7)) as a:
             await asyncio.gather(*(a.append("s", number, op_id=str(number)) for number in range(500)))
             return await a.load("s")
 

@@ -52,7 +52,7 @@ def amounts(j: Journal, stream: str = "ann") -> list[int]:
 @pytest.fixture
 def other(postgres_url: str) -> Iterator[Journal]:
     """Return a handle with its own cache, as in another process."""
-    with journal.open(postgres_url, state=BALANCE) as handle:
+    with journal.open(postgres_url, create=True, state=BALANCE) as handle:
         yield handle
 
 
@@ -62,7 +62,7 @@ def open_bank(facade: Any, postgres_url: str) -> Iterator[Open]:
     with contextlib.ExitStack() as stack:
 
         def open_one(**options: Any) -> Journal:
-            j: Journal = facade.open(postgres_url, **{"state": BALANCE, "wait_timeout": 0, **options})
+            j: Journal = facade.open(postgres_url, create=True, **{"state": BALANCE, "wait_timeout": 0, **options})
             stack.callback(j.close)
             j.append("ann", 10, op_id="opening")
             j.load("ann")

@@ -19,7 +19,7 @@ LAST = journal.Reducer(initial=str, apply=lambda _, event: event, type=str)
 @pytest.fixture
 def j(path: Path) -> Iterator[Journal]:
     """Provide a journal with a reducer, and with an event that was appended without it and so has no snapshot."""
-    with journal.open(path) as importer:
+    with journal.open(path, create=True) as importer:
         importer.append("ann", ADDRESS, op_id="signup")
     with journal.open(path, state=LAST) as j:
         yield j
@@ -89,7 +89,7 @@ def test_retry_before_the_next_reset_is_a_repeat(j: Journal) -> None:
 @pytest.mark.slow
 @pytest.mark.postgres
 def test_erasure_applies_to_another_handle_and_its_outbox(postgres_url: str) -> None:
-    with journal.open(postgres_url) as operator, journal.open(postgres_url, state=LAST) as j:
+    with journal.open(postgres_url, create=True) as operator, journal.open(postgres_url, state=LAST) as j:
         operator.append("ann", ADDRESS, op_id="signup")
         j.load("ann")
         operator.admin.erase_stream("ann", **BY)

@@ -249,7 +249,7 @@ def test_unreadable_timers_are_reported_but_not_one_that_is_cancelled_meanwhile(
 def test_snapshots_of_a_changed_reducer_are_reported_until_its_version_is_increased(path: Path) -> None:
     def release(fee: int, version: int = 1) -> journal.Journal:
         balance = journal.Reducer(int, lambda total, cents: total + cents - fee, int, snapshot_every=1, version=version)
-        return journal.open(path, state=balance)
+        return journal.open(path, create=True, state=balance)
 
     with release(fee=0) as j:
         j.append("ann", 10, op_id="1")
@@ -263,7 +263,9 @@ def test_snapshots_of_a_changed_reducer_are_reported_until_its_version_is_increa
 
 def test_each_compacted_stream_that_cannot_be_loaded_is_reported(path: Path) -> None:
     def release(**options: Any) -> journal.Journal:
-        return journal.open(path, state=journal.Reducer(int, lambda total, cents: total + 100 // cents, int, **options))
+        return journal.open(
+            path, create=True, state=journal.Reducer(int, lambda total, cents: total + 100 // cents, int, **options)
+        )
 
     def compact(j: journal.Journal, stream: str) -> None:
         j.store.compact(stream, j.append(stream, 10, op_id="1").position)

@@ -218,7 +218,7 @@ def test_other_or_fewer_events_of_an_append_raise_identity_conflict(bank: Journa
 
 @pytest.mark.parametrize("actions", ["reset", "compact", "compact reset", "erase", "erase reset"])
 def test_retry_after_maintenance_returns_a_result_for_each_event(path: Any, actions: str) -> None:
-    with journal.open(path, state=BALANCE) as j:
+    with journal.open(path, create=True, state=BALANCE) as j:
         j.append("ann", 10, op_id="opening")
         first = j.execute(transfer, "ann", "bob", 5, key="r1")
         if "compact" in actions:
@@ -267,7 +267,7 @@ def test_backup_keeps_the_key(bank: Journal, tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_move_keeps_the_key(tmp_path: Path, postgres_url: str) -> None:
-    with journal.open(tmp_path / "old") as j:
+    with journal.open(tmp_path / "old", create=True) as j:
         first = execute_runs(j, lambda tx: tx.append("ann", 1))
 
     assert run("store", "move", tmp_path / "old", postgres_url).exit_code == 0
@@ -347,7 +347,7 @@ def test_retry_keeps_the_order_of_events_that_an_append_has_stored(open_journal:
 
 
 def test_retry_after_the_key_was_erased_raises(path: Path) -> None:
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         j.execute(deposit, "ann", [5], key="1")
         j.admin.erase_effect(("journal.command", "1"), **BY)
 

@@ -116,7 +116,7 @@ def test_invalid_operation_is_raised_after_the_valid_ones(open_journal: Callable
 
 def test_cancelled_follower_can_resume_from_its_last_position(path: Path) -> None:
     async def main() -> None:
-        async with journal.open_async(path) as j:
+        async with journal.open_async(path, create=True) as j:
             await j.append("chat", 1, op_id="1")
             following = j.follow("chat", after=0)
             last = await anext(following)

@@ -54,7 +54,7 @@ def test_new_field_with_a_generated_default_is_refused_at_any_depth(open_journal
     ],
 )
 def test_factory_of_a_scalar_is_refused_without_being_called(tmp_path: Path, hint: Any, function: Any) -> None:
-    store(partial(journal.open, tmp_path), pydantic_model("Sold")())
+    store(partial(journal.open, tmp_path, create=True), pydantic_model("Sold")())
 
     with refused():
         journal.open(tmp_path, events=pydantic_model("Sold", on=(hint, factory(pydantic_model, function))))
@@ -114,7 +114,7 @@ def test_overruled_refusal_stops_no_later_release_but_is_a_finding(open_journal:
 @pytest.mark.parametrize("model", LIBRARIES)
 @pytest.mark.parametrize("name", CONSTANT_FACTORIES)
 def test_new_field_with_a_constant_factory_is_accepted(tmp_path: Path, model: Any, name: str) -> None:
-    store(partial(journal.open, tmp_path), model("Sold")())
+    store(partial(journal.open, tmp_path, create=True), model("Sold")())
     hint, function = CONSTANT_FACTORIES[name]
 
     with journal.open(tmp_path, events=model("Sold", added=(hint, factory(model, function)))) as j:

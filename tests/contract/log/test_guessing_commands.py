@@ -54,14 +54,14 @@ def act(tx: Transaction, stream: str, if_empty: str = "append") -> None:
 @pytest.fixture
 def other(postgres_url: str) -> Iterator[Journal]:
     """Return a handle with its own cache, as in another process."""
-    with journal.open(postgres_url, events=int, state=BALANCE, tags=[by_amount]) as handle:
+    with journal.open(postgres_url, create=True, events=int, state=BALANCE, tags=[by_amount]) as handle:
         yield handle
 
 
 @pytest.fixture
 def bank(facade: Any, postgres_url: str) -> Iterator[Journal]:
     """Return a handle which never waits, and on which `act` has loaded four new streams."""
-    j: Journal = facade.open(postgres_url, events=int, state=BALANCE, tags=[by_amount], wait_timeout=0)
+    j: Journal = facade.open(postgres_url, create=True, events=int, state=BALANCE, tags=[by_amount], wait_timeout=0)
     for number in range(4):
         j.execute(act, f"new-{number}", "return", key=f"new-{number}")
     seen.clear()
@@ -118,7 +118,9 @@ def test_compacted_stream_is_not_taken_for_empty(bank: Journal, other: Journal) 
 
 
 def test_stream_that_was_forgotten_entirely_is_empty(bank: Journal, postgres_url: str) -> None:
-    with journal.open(postgres_url, events=int, tags=[by_amount]) as plain:  # A stream with a state would be kept.
+    with journal.open(
+        postgres_url, create=True, events=int, tags=[by_amount]
+    ) as plain:  # A stream with a state would be kept.
         plain.append("ann", 10, op_id="opening")
         plain.recover("reader", intents=lambda _: [], start="beginning")
         for _ in range(2):  # The first call deletes the event, and the second one the stream.

@@ -166,7 +166,7 @@ def test_memory_does_not_grow_with_the_number_of_events(j: Journal, count: int, 
 @pytest.mark.parametrize("size", [1, 100_000])
 def test_lag_counts_from_the_import(path: Path, clock: Clock, size: int) -> None:
     metadata = {"k": "x" * min(size, 16_376)}  # at most 16 KiB of JSON
-    with journal.open(path, clock=clock) as j:
+    with journal.open(path, create=True, clock=clock) as j:
         j.save_cursor("mail", 0)
         j.store.import_events([row(1, data="x" * size, metadata=metadata)])
         clock.advance(5 * 10**9)

@@ -64,7 +64,7 @@ def read_until_it_agrees(tx: Transaction) -> None:
 
 @pytest.mark.slow
 def test_cycle_through_a_cached_state_does_not_hang_a_command(facade: Any, postgres_url: str) -> None:
-    with facade.open(postgres_url, **OPTIONS) as j, facade.open(postgres_url, **OPTIONS) as other:
+    with facade.open(postgres_url, create=True, **OPTIONS) as j, facade.open(postgres_url, **OPTIONS) as other:
         move(j, "a", "b")
         j.load(PARENT.stream("a"))
         put_b_under_a(other)

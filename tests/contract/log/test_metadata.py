@@ -87,7 +87,7 @@ def test_removal_drops_metadata_and_still_recognizes_a_repeat(
 @pytest.mark.slow
 def test_reindex_restore_and_move_keep_metadata(new_journal_location: Callable[[], str], tmp_path: Path) -> None:
     source, restored, moved = new_journal_location(), new_journal_location(), new_journal_location()
-    with journal.open(source) as j:
+    with journal.open(source, create=True) as j:
         j.append("a", 1, op_id="1", metadata=METADATA)
         if not source.startswith("postgresql:"):
             j.store.reindex()

@@ -17,7 +17,7 @@ SUM = journal.Reducer(initial=lambda: 0, apply=lambda total, number: total + num
 
 
 def open_with_entries(directory: Path, *items: tuple[str, Any], **options: Any) -> journal.Journal:
-    with journal.open(directory) as j:
+    with journal.open(directory, create=True) as j:
         entries = [encode(j._run(outbox.new_entry(j._ctx, j._handle.hooks, "s", item, ""))) for item in items]
         j._handle.group.commit([Pending(Write(rows=[(OUTBOX + pack_u64(n), one) for n, one in enumerate(entries, 1)]))])
     return journal.open(directory, **options)

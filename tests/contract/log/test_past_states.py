@@ -71,7 +71,7 @@ def test_position_outside_the_log_is_refused(open_journal: Open, before: int) ->
 
 
 def test_position_that_a_restore_has_lost_is_refused(tmp_path: Path) -> None:
-    with journal.open(tmp_path / "live", state=NUMBERS) as j:
+    with journal.open(tmp_path / "live", create=True, state=NUMBERS) as j:
         append(j, 1)
         j.store.backup(tmp_path / "backup")
         _, lost = append(j, 2, 3)
@@ -107,7 +107,7 @@ def test_reset_stream_has_only_the_states_after_the_reset(open_journal: Open) ->
 
 
 def test_erased_stream_has_no_earlier_state(path: Any) -> None:
-    with journal.open(path, state=NUMBERS) as j:
+    with journal.open(path, create=True, state=NUMBERS) as j:
         _, second = append(j, 1, 2)
         j.admin.erase_stream("s", **BY)
 
@@ -116,7 +116,7 @@ def test_erased_stream_has_no_earlier_state(path: Any) -> None:
 
 
 def test_concurrent_compaction_is_not_reported_as_corruption(path: Any, races: Races) -> None:
-    with journal.open(path, state=NUMBERS) as j:
+    with journal.open(path, create=True, state=NUMBERS) as j:
         _, second = append(j, 1, 2)
         races.after(StateLoader, "choose_start", lambda: j.store.compact("s", second))
 

@@ -231,8 +231,8 @@ def test_release_starts_if_the_search_gives_up(open_journal: Open, monkeypatch: 
 
 @pytest.mark.no_mirror(reason="it damages the data file")
 def test_damaged_event_ends_the_search_but_not_the_other_checks(tmp_path: Path) -> None:
-    store(partial(journal.open, tmp_path), Noted(cents=5, note="for the rent"))
-    store(partial(journal.open, tmp_path), Noted(cents=7))
+    store(partial(journal.open, tmp_path, create=True), Noted(cents=5, note="for the rent"))
+    store(partial(journal.open, tmp_path, create=True), Noted(cents=7))
     file = tmp_path / "data.mdb"
     file.write_bytes(file.read_bytes().replace(b"for the rent", b"for the tent"))
 
@@ -263,7 +263,7 @@ CORRECT: dict[str, Callable[[Any], tuple[Any, Any]]] = {
 @pytest.mark.parametrize("model", MODELS)
 @pytest.mark.parametrize("change", CORRECT)
 def test_correct_release_starts_and_reads_the_old_events(tmp_path: Path, model: Any, change: str) -> None:
-    store(partial(journal.open, tmp_path), model("Deposited", cents=int)(cents=5))
+    store(partial(journal.open, tmp_path, create=True), model("Deposited", cents=int)(cents=5))
     deposited, added = CORRECT[change](model)
 
     with journal.open(tmp_path, events=deposited | added) as j:

@@ -55,7 +55,7 @@ def append_with_restarts(path: Path, reducer: journal.Reducer) -> list[str]:
     """Return the state of the empty stream, and after each append."""
     states: list[str] = []
     for start in range(0, len(SALES), RESTART_EVERY):
-        with journal.open(path, state=reducer) as j:
+        with journal.open(path, create=True, state=reducer) as j:
             states[start:] = [describe(j.load("sales").state)]
             for number, sale in enumerate(SALES[start : start + RESTART_EVERY], start):
                 j.append("sales", sale, op_id=str(number))
@@ -64,13 +64,13 @@ def append_with_restarts(path: Path, reducer: journal.Reducer) -> list[str]:
 
 
 def store_without_a_reducer(path: Path) -> None:
-    with journal.open(path, events=Sold) as j:
+    with journal.open(path, create=True, events=Sold) as j:
         j.append_all("sales", [(str(number), sale) for number, sale in enumerate(SALES)])
 
 
 def past_states(path: Path, reducer: journal.Reducer) -> list[str]:
     """Return the state before each event, and the current one."""
-    with journal.open(path, state=reducer) as j:
+    with journal.open(path, create=True, state=reducer) as j:
         states = [j.load("sales", before=event.position).state for event in j.read("sales")]
         return [*map(describe, states), describe(j.load("sales").state)]
 

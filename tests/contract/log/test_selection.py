@@ -73,7 +73,7 @@ FAMILIES: dict[str, tuple[Any, Any, Any, str]] = {
 
 def write_history(location: Path, classes: list[Any], rng: random.Random, name: str) -> None:
     """Append runs of random events, between other records, a reset and an erasure."""
-    with journal.open(location, events=classes[0] | classes[1] | classes[2]) as j:
+    with journal.open(location, create=True, events=classes[0] | classes[1] | classes[2]) as j:
         for run in range(6):
             streams = rng.choices(["long", "reset", name], [6, 1, 1], k=PAGE_RECORDS // 7)
             j.append_across([(s, f"{name}{run}-{n}", rng.choice(classes)(cents=n)) for n, s in enumerate(streams)])

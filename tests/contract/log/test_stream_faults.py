@@ -35,7 +35,7 @@ Corrupt = Callable[..., Journal]
 @pytest.fixture
 def j(path: Path) -> Iterator[Journal]:
     """Return a synchronous journal with three operations in stream `s`, and a snapshot after the second."""
-    with journal.open(path, state=summing(snapshot_every=2)) as opened:
+    with journal.open(path, create=True, state=summing(snapshot_every=2)) as opened:
         put(opened, 1, 2, 3)
         yield opened
 

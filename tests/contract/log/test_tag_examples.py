@@ -31,7 +31,7 @@ def j(request: pytest.FixtureRequest) -> Iterator[Journal]:
             location = request.getfixturevalue("empty_postgres_journal")
         case _:
             location = ":memory:"
-    with journal.open(location, **OPTIONS) as opened:
+    with journal.open(location, create=True, **OPTIONS) as opened:
         yield opened
 
 

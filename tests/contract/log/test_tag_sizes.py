@@ -99,7 +99,7 @@ def test_reindex_between_the_commits_for_one_event_loses_no_value(path: Any, mon
         BackgroundCall(j.store.reindex).result()
         yield from others
 
-    with journal.open(path, events=Issued) as old:
+    with journal.open(path, create=True, events=Issued) as old:
         old.store.import_events(rows([25]))
     monkeypatch.setattr(marks.Backfill, "split", split_around_reindex)
 

@@ -46,7 +46,7 @@ class Other:
 
     def open(self, release: str) -> None:
         self._process.run(f"release = ALL_RELEASES[{release!r}]")
-        self._process.run(f"j = stack.enter_context(journal.open({self._location!r}, **release.options))")
+        self._process.run(f"j = stack.enter_context(journal.open({self._location!r}, create=True, **release.options))")
 
     def store(self, name: str, method: str = "append", stream: str | None = None) -> None:
         """Store the release's event for a name."""
@@ -133,7 +133,7 @@ def test_name_that_a_live_release_stores_during_a_command_is_taken(
 def test_name_is_taken_if_the_tag_is_built_during_its_write(
     *, path: Any, other: Other, races: Races, release: str, method: str
 ) -> None:
-    with journal.open(path, **RELEASES[release].options) as old:
+    with journal.open(path, create=True, **RELEASES[release].options) as old:
         other.open("same release")
         races.before_commit(old, partial(other.register, "bob"))
         write(old, method, "user-1", RELEASES[release].event("Ann"))

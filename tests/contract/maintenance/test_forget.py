@@ -486,7 +486,7 @@ import journal
 from tests.support.journals import sum_reducer
 from tests.support.usernames import SERVICE, Registered
 
-with journal.open({str(path)!r}, {options}) as j:
+with journal.open({str(path)!r}, create=True, {options}) as j:
     j.{call}
 """
     races.after(Deletion, "finish", lambda: subprocess.run([sys.executable, "-c", program], check=True))

@@ -25,7 +25,7 @@ def refuse() -> None:
 @pytest.fixture
 def j(path: Path, clock: Clock) -> Iterator[Journal]:
     """Open only the sync API, which `Admin` needs."""
-    with journal.open(path, clock=clock) as opened:
+    with journal.open(path, create=True, clock=clock) as opened:
         yield opened
 
 

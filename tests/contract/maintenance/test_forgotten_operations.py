@@ -44,7 +44,7 @@ class Shop:
 
 @pytest.fixture(params=[False, True], ids=["events", "streams"])
 def shop(request: pytest.FixtureRequest, path: Path, tmp_path: Path, clock: Clock) -> Iterator[Shop]:
-    with journal.open(path, clock=clock, grace=0, logger=json_logger(tmp_path / "log")) as j:
+    with journal.open(path, create=True, clock=clock, grace=0, logger=json_logger(tmp_path / "log")) as j:
         shop = Shop(j, clock, with_streams=request.param)
         for order in "abcd":
             shop.sell(order)
@@ -110,10 +110,10 @@ def test_move_to_postgres_and_back(shop: Shop, path: Path, tmp_path: Path, postg
     shop.journal.close()
     output_of("store", "move", path, postgres_url)
 
-    with journal.open(postgres_url) as moved:
+    with journal.open(postgres_url, create=True) as moved:
         assert list(moved.store.verify(deep=True)) == []
     output_of("store", "move", postgres_url, tmp_path / "back")
-    with journal.open(tmp_path / "back") as moved:
+    with journal.open(tmp_path / "back", create=True) as moved:
         shop.check(moved)
 
 

@@ -160,7 +160,7 @@ def test_slow_load_does_not_take_a_forgotten_past_for_an_empty_one(path: Path, c
         forget_all_but_one(j, clock)
 
     races.before(past_states, "_last_sequence", overtake)
-    with journal.open(path, state=counter, clock=clock) as j:
+    with journal.open(path, create=True, state=counter, clock=clock) as j:
         position = add_handled(j, 2)
         with pytest.raises(CompactedCursorError):
             j.load("user-1", before=position)

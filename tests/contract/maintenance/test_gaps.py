@@ -165,12 +165,12 @@ def test_corrupt_gap_is_not_reported_for_each_of_its_positions(restore: Open, op
 @pytest.mark.postgres
 def test_gap_failure_and_transfer_survive_moving_and_reindexing(postgres_url: str, tmp_path: Path) -> None:
     source = tmp_path / "source"
-    with journal.open(tmp_path / "original") as j:
+    with journal.open(tmp_path / "original", create=True) as j:
         j.save_cursor("saved", append(j, "kept"))
         j.store.backup(tmp_path / "backup")
     journal.restore(tmp_path / "backup", source)
     transfer = [("ann", "debit", -5), ("bob", "credit", 5)]
-    with journal.open(source) as j:
+    with journal.open(source, create=True) as j:
         committed = j.append_across(transfer)
         options: dict[str, Any] = {"intents": raising(Boom("no template")), "retry": Retry(stuck_after=1, initial=3600)}
         call = BackgroundCall(lambda: run_consumer(j, "saved", **options))
@@ -180,7 +180,7 @@ def test_gap_failure_and_transfer_survive_moving_and_reindexing(postgres_url: st
 
     assert run("store", "move", source, postgres_url).exit_code == 0
     assert run("store", "move", postgres_url, tmp_path / "moved").exit_code == 0
-    with journal.open(tmp_path / "moved") as j:
+    with journal.open(tmp_path / "moved", create=True) as j:
         assert list(j.store.verify()) == []  # The reindex would repair an index that the moves had lost.
         j.store.reindex()
 

@@ -62,7 +62,7 @@ def test_waiting_async_generator_blocks_no_other_stream_and_has_no_open_intent(p
         is_bob_done.set()
 
     async def main() -> None:
-        async with journal.open_async(path) as j, j.consumer("mail", intents=intents, concurrency=2):
+        async with journal.open_async(path, create=True) as j, j.consumer("mail", intents=intents, concurrency=2):
             await j.append("ann", "placed", op_id="1")
             last = await j.append("bob", "placed", op_id="1")
 

@@ -259,7 +259,7 @@ def test_standby_takes_over_from_a_silent_owner_which_repeats_nothing(postgres_u
         frozen()
         return mail(send_late)(event)
 
-    with journal.open(postgres_url) as owner:
+    with journal.open(postgres_url, create=True) as owner:
         order(owner, "1")
         consume(owner, send_late, intents=intents)
         frozen.wait_until_entered()
@@ -281,7 +281,7 @@ def test_interrupted_consumer_is_taken_over_while_its_journal_is_open(
     path: Path, start_peer: Callable[..., Peer], interrupt: type[BaseException]
 ) -> None:
     async def main() -> None:
-        async with journal.open_async(path) as j:
+        async with journal.open_async(path, create=True) as j:
             position = (await j.append("orders", 1, op_id="1")).position
             if interrupt is KeyboardInterrupt:
                 call = BackgroundCall(
@@ -318,7 +318,7 @@ def test_idle_consumer_handles_an_event_from_the_outbox(empty_postgres_journal: 
 @pytest.mark.postgres
 def test_consumer_outlasts_an_outage(new_cluster: Callable[..., Cluster]) -> None:
     server = new_cluster()
-    with journal.open(server.url, wait_timeout=1, logger=(log := RecordingLogger())) as j:
+    with journal.open(server.url, create=True, wait_timeout=1, logger=(log := RecordingLogger())) as j:
         consume(j, send := Stub("sent"))
         j.wait_for_cursor("mail", order(j, "1"))
         server.stop()
@@ -371,7 +371,11 @@ def test_event_that_arrives_during_the_last_search_wakes_an_idle_consumer(j: Jou
 @pytest.mark.slow
 def test_former_owner_that_stops_leaves_the_cursor_to_the_new_one(postgres_url: str) -> None:
     old_send, new_send = BlockingStub(), BlockingStub()
-    with journal.open(postgres_url) as old, journal.open(postgres_url) as new, contextlib.ExitStack() as new_consumer:
+    with (
+        journal.open(postgres_url, create=True) as old,
+        journal.open(postgres_url) as new,
+        contextlib.ExitStack() as new_consumer,
+    ):
         first = order(old, "first")
         order(old, "second")
         with old.consumer("mail", intents=mail(old_send), start="beginning"):

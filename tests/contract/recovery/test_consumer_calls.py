@@ -30,7 +30,7 @@ def test_consumer_continues_after_awaiting_a_cancelled_task(path: Path, concurre
                 await logins.pop()
             sent.append("mail")
 
-        async with journal.open_async(path) as j:
+        async with journal.open_async(path, create=True) as j:
             event = await j.append("s", 1, op_id="1")
             mail = Intent("mail", run=send, idempotent="forever", permanent=(Exception,))
             async with j.consumer(
@@ -67,7 +67,7 @@ def test_only_a_second_cancellation_leaves_the_cleanup_behind(
                 await consumer
 
     async def main() -> None:
-        async with journal.open_async(path) as j:
+        async with journal.open_async(path, create=True) as j:
             await j.append("s", 1, op_id="1")
             task = asyncio.create_task(serve(j))
             await is_releasing.wait()
@@ -102,7 +102,7 @@ def test_closing_under_a_busy_consumer_is_not_a_failure(path: Path, monkeypatch:
     monkeypatch.setattr("journal._consumers.control._STOP_SECONDS", 0.05)  # `close` waits this long in vain.
     logger = RecordingLogger()
     reported: list[BaseException] = []
-    j = journal.open(path, logger=logger, on_error=reported.append)
+    j = journal.open(path, create=True, logger=logger, on_error=reported.append)
 
     def intents(_: Committed) -> list[Intent]:
         BackgroundCall(j.close).result()

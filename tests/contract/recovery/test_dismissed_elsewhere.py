@@ -312,7 +312,7 @@ def test_payout_is_sent_after_an_unrelated_action_on_its_consumer(service: Servi
 @pytest.mark.postgres
 @pytest.mark.slow
 def test_payout_is_sent_if_another_process_also_clears_it(postgres_url: str, races: Races) -> None:
-    with journal.open(postgres_url) as j, journal.open(postgres_url) as other:
+    with journal.open(postgres_url, create=True) as j, journal.open(postgres_url) as other:
 
         def pause_and_clear() -> None:
             other.admin.pause("payouts", **BY)

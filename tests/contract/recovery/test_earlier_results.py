@@ -132,7 +132,7 @@ def test_async_generator_awaits_an_earlier_result(path: Path, concurrency: int) 
             assert machine is not None
             yield Intent("register", partial(register, machine.proof), idempotent=False)
 
-        async with journal.open_async(path) as j:
+        async with journal.open_async(path, create=True) as j:
             await j.append("ann", {}, op_id="order")
             await j.recover("machines", intents=intents, concurrency=concurrency)
 
@@ -166,7 +166,7 @@ def test_async_generator_is_closed_by_the_task_that_has_run_it(path: Path, concu
                 tasks.append(asyncio.current_task())
                 closed.set()
 
-        async with journal.open_async(path) as j:
+        async with journal.open_async(path, create=True) as j:
             await j.append("ann", {}, op_id="order")
             recovery = asyncio.create_task(j.recover(0, intents=intents, concurrency=concurrency))
             with contextlib.suppress(TypeError, asyncio.CancelledError):
@@ -188,7 +188,7 @@ def test_error_in_closing_an_async_generator_names_its_event(path: Path) -> None
             raise Boom
 
     async def main() -> None:
-        async with journal.open_async(path) as j:
+        async with journal.open_async(path, create=True) as j:
             await j.append("ann", {}, op_id="order")
             await j.recover(0, intents=intents)
 
@@ -202,7 +202,7 @@ def test_async_generator_needs_an_async_journal(path: Path) -> None:
         yield Intent("create", Stub())
 
     intents: Any = generate
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         with pytest.raises(TypeError, match="open_async"):
             j.recover("machines", intents=intents)
         assert j.admin.consumers() == []

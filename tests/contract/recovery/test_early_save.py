@@ -183,7 +183,7 @@ def test_failover_during_the_effect_keeps_the_cursor_out_of_its_outcome(
     postgres_url: str, shared: set[int], concurrency: int
 ) -> None:
     log = RecordingLogger()
-    with journal.open(postgres_url, logger=log) as j:
+    with journal.open(postgres_url, create=True, logger=log) as j:
         payroll = Payroll(j, log)
         slow = payroll.slow_down("ann 1")
         payroll.add("ann 1")

@@ -82,7 +82,7 @@ def test_effect_that_gets_no_thread_is_neither_uncertain_nor_refused(
         start(pool, call)
 
     async def main() -> None:
-        async with journal.open_async(path) as j:
+        async with journal.open_async(path, create=True) as j:
             with monkeypatch.context() as patch:
                 patch.setattr(ThreadPool, "start", start_unless_awaited)
                 with pytest.raises(EffectFailedError, match="can't start new thread"):

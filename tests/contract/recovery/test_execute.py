@@ -147,7 +147,7 @@ def test_async_generator_can_yield_a_command(tmp_path: Path) -> None:
         yield Execute(refuse, name="confirm", on_refused=apologize)
 
     async def main() -> list[str]:
-        async with journal.open_async(tmp_path / "journal", state=HISTORY) as j:
+        async with journal.open_async(tmp_path / "journal", create=True, state=HISTORY) as j:
             await j.append("order-1", "placed", op_id="place")
             await j.recover("orders", intents=intents)
             return [event.data async for event in j.read()]
@@ -543,7 +543,7 @@ def test_command_stores_nothing_if_a_failover_follows_its_check(postgres_url: st
             mark_restored(postgres_url)
         return "retry"
 
-    with journal.open(postgres_url, state=HISTORY) as j:
+    with journal.open(postgres_url, create=True, state=HISTORY) as j:
         shop = Shop(j)
         shop.set_stock(stock)
 
@@ -658,7 +658,7 @@ def test_intents_cannot_execute_through_a_second_handle(postgres_url: str) -> No
         second.execute(note, "stock", event.stream, key="note-1")
         return []
 
-    with journal.open(postgres_url) as first, journal.open(postgres_url) as second:
+    with journal.open(postgres_url, create=True) as first, journal.open(postgres_url, create=True) as second:
         first.append("order-1", "placed", op_id="place")
 
         with pytest.raises(RuntimeError, match="can't be called from intents"):
@@ -675,7 +675,7 @@ def test_steps_lookups_and_other_journals_may_execute_during_recovery(shop: Shop
         shop.j.step("choice", partial(write, shop.j, "from a step"))
         yield Intent("charge", raising(TimeoutError()), reconcile=partial(write, shop.j, "from a lookup"))
 
-    with journal.open(tmp_path / "other") as other:
+    with journal.open(tmp_path / "other", create=True) as other:
         shop.j.recover("orders", intents=intents, stream="order-1")
         settled = shop.j.recover("orders", intents=intents, stream="order-1")
 
@@ -707,7 +707,7 @@ def test_task_that_async_intents_has_started_may_execute_once_intents_has_return
             tasks.append(asyncio.create_task(reserve_later(event.stream)))
             return []
 
-        async with await journal.open_async(path, state=HISTORY) as j:
+        async with await journal.open_async(path, create=True, state=HISTORY) as j:
             await j.append("order-1", "placed", op_id="place")
             await j.recover("orders", intents=intents)
             has_returned.set()

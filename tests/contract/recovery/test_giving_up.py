@@ -168,7 +168,7 @@ def test_condition_that_raises_fails_the_event_and_leaves_nothing_in_doubt(badge
 
 def test_condition_can_be_a_coroutine_function(tmp_path: Path) -> None:
     async def main() -> EffectRecord | None:
-        async with journal.open_async(tmp_path / "journal", state=HAS_ENDED) as j:
+        async with journal.open_async(tmp_path / "journal", create=True, state=HAS_ENDED) as j:
 
             async def has_ended() -> bool:
                 return bool((await j.load("badge-1")).state)
@@ -760,7 +760,7 @@ def test_effect_does_not_give_up_on_what_it_saw_before_a_failover(postgres_url: 
         mark_restored(postgres_url)
         return True
 
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         badges = Badges(j, clock)
         badges.issue()
         badges.options["give_up_if"] = Stub(fail_over, False)

@@ -49,7 +49,9 @@ def status_of(j: Journal, name: str = "mail") -> CursorStatus:
 def releases(postgres_url: str) -> Iterator[Callable[..., Journal]]:
     """Return a function that opens another handle. On PostgreSQL, each handle acts as a process of its own."""
     with contextlib.ExitStack() as stack:
-        yield lambda events, **options: stack.enter_context(journal.open(postgres_url, events=events, **options))
+        yield lambda events, **options: stack.enter_context(
+            journal.open(postgres_url, create=True, events=events, **options)
+        )
 
 
 @pytest.mark.slow

@@ -110,7 +110,7 @@ def test_paused_recover_stops_only_if_an_event_or_a_resend_waits(payroll: Payrol
 @pytest.mark.postgres
 @pytest.mark.slow
 def test_paused_recover_does_not_call_an_enqueued_event_settled(facade: Any, postgres_url: str) -> None:
-    with facade.open(postgres_url) as j, connect(postgres_url) as connection:
+    with facade.open(postgres_url, create=True) as j, connect(postgres_url) as connection:
         payroll = Payroll(j, RecordingLogger())
         payroll.recover()
         pause(payroll)
@@ -124,7 +124,7 @@ def test_paused_recover_does_not_call_an_enqueued_event_settled(facade: Any, pos
 @pytest.mark.postgres
 @pytest.mark.slow
 def test_paused_consumer_drains_the_outbox(facade: Any, postgres_url: str, concurrency: int) -> None:
-    with facade.open(postgres_url) as j, connect(postgres_url) as connection:
+    with facade.open(postgres_url, create=True) as j, connect(postgres_url) as connection:
         payroll = Payroll(j, RecordingLogger())
         payroll.recover()
         pause(payroll)

@@ -18,7 +18,7 @@ def test_declined_charge_waits_for_its_record_and_survives_a_restart(
         raise JournalBusyError(location, None)
 
     location = new_journal_location()
-    with journal.open(location) as j, monkeypatch.context() as patch:
+    with journal.open(location, create=True) as j, monkeypatch.context() as patch:
         agency = Agency(j)
         agency.order()
         agency.decline()

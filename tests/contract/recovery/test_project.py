@@ -224,7 +224,7 @@ def test_cancelling_or_closing_waits_for_apply(path: Path, ending: str) -> None:
             await projection
 
     async def main() -> None:
-        async with journal.open_async(path) as j:
+        async with journal.open_async(path, create=True) as j:
             event = await j.append("s", 1, op_id="1")
             task = waiter = asyncio.create_task(serve(j))
             await entered.wait()

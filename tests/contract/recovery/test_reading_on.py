@@ -130,7 +130,7 @@ def test_recover_leaves_new_events_for_the_next_call(bank: Bank) -> None:
 def test_entry_of_the_outbox_starts_beside_a_slow_effect(
     facade: Any, postgres_url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with facade.open(postgres_url) as j:
+    with facade.open(postgres_url, create=True) as j:
         bank = Bank(j, RecordingLogger(), monkeypatch)
         bank.save_every(HOUR)
         monkeypatch.setattr("journal._runtime.watcher._TURN_SECONDS", HOUR)

@@ -127,7 +127,10 @@ def test_operator_ends_the_delay(open_journal: Open) -> None:
 @pytest.mark.slow
 def test_standby_does_not_take_over_from_a_stuck_consumer_during_the_delay(postgres_url: str) -> None:
     mailer = Mailer(1)
-    with journal.open(postgres_url, clock=lambda: START) as j, journal.open(postgres_url, clock=lambda: START) as other:
+    with (
+        journal.open(postgres_url, create=True, clock=lambda: START) as j,
+        journal.open(postgres_url, clock=lambda: START) as other,
+    ):
         mailer.consume(j)
         mailer.consume(other)
 
@@ -245,7 +248,7 @@ def test_cursor_of_recover_is_stuck_only_if_the_provider_refuses_again(open_jour
 @pytest.mark.slow
 def test_clean_stop_ends_the_wait_of_a_new_owner_and_keeps_the_delay(tmp_path: Path) -> None:
     mailer = Mailer(3600)
-    with journal.open(tmp_path) as j:
+    with journal.open(tmp_path, create=True) as j:
         j.append("orders", 1, op_id="1")
         j.recover("receipts", intents=mailer.intents)
 
@@ -283,11 +286,11 @@ def test_call_that_only_waits_for_another_attempt_keeps_the_delay(tmp_path: Path
             sys.stdin.read()
             raise journal.NotPerformed("down")
 
-        with journal.open(sys.argv[1]) as j:
+        with journal.open(sys.argv[1], create=True) as j:
             j.recover(0, intents=lambda _: [journal.Intent("mail", send, idempotent=False)])
     """
     command = [sys.executable, "-c", program, str(tmp_path)]
-    with journal.open(tmp_path, wait_timeout=0.05) as j:
+    with journal.open(tmp_path, create=True, wait_timeout=0.05) as j:
         j.append("orders", 1, op_id="1")
         throttled = [Intent("mail", provider := Stub(RetryAfter(3600)), idempotent=False)]
         slow_intents = BlockingStub(throttled)
@@ -311,13 +314,13 @@ def test_consumer_whose_processes_die_is_not_crashing_during_the_delay(tmp_path:
     clock = ManualClock()
     program = f"""if True:
         import journal, journal.admin, os, sys, time
-        j = journal.open(sys.argv[1], clock=lambda: {clock()})
+        j = journal.open(sys.argv[1], create=True, clock=lambda: {clock()})
         with j.consumer("receipts", intents=lambda event: os._exit(1)):
             while not j.admin.status().cursors[0].is_running:
                 time.sleep(0.01)
             os._exit(0)
     """
-    with journal.open(tmp_path, clock=clock) as j:
+    with journal.open(tmp_path, create=True, clock=clock) as j:
         j.append("orders", 1, op_id="1")
         j.recover("receipts", intents=Mailer(3600).intents)
         for _ in range(5):

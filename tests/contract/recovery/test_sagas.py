@@ -160,7 +160,7 @@ def test_async_handlers_run_before_the_replaced_generators_are_closed(path: Any)
             steps.append("close trip")
 
     async def main() -> None:
-        async with journal.open_async(path) as j:
+        async with journal.open_async(path, create=True) as j:
             await j.append("trip-1", "ordered", op_id="order")
             await j.recover(0, intents=trip)
             assert steps == ["undo", "close handler", "close trip"]

@@ -260,7 +260,7 @@ def test_recover_that_keeps_failing_does_not_hide_a_dead_worker(bank: Bank, cloc
 
 @pytest.mark.postgres
 def test_interrupted_retry_of_recover_does_not_keep_a_worker_out(postgres_url: str) -> None:
-    with journal.open(postgres_url) as script, journal.open(postgres_url) as service:
+    with journal.open(postgres_url, create=True) as script, journal.open(postgres_url, create=True) as service:
         interrupted, bank = Bank(script), Bank(service)
         bank.start_and_stop_worker()
         queue_retry(bank)

@@ -912,7 +912,7 @@ class OutboxService:
         self.backup = folder / "backup"
 
     def open(self, url: str, **options: Any) -> Journal:
-        return journal.open(url, logger=json_logger(self.log), **options)
+        return journal.open(url, create=True, logger=json_logger(self.log), **options)
 
     def enqueue(self, j: Journal, stream: str, text: str) -> None:
         with psycopg.connect(self.url.partition("?")[0]) as connection:

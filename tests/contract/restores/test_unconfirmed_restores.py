@@ -197,7 +197,7 @@ def test_next_intent_is_not_recorded_with_the_outcome_of_an_effect_that_ran_thro
 
     send = Stub("sent")
     intents = [Intent("first", run=fail_over, idempotent="forever"), Intent("second", run=send, idempotent="forever")]
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         j.append("orders", {}, op_id="1")
 
         settled = j.recover(0, intents=lambda _: intents)

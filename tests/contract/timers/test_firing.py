@@ -239,7 +239,9 @@ def test_release_with_a_narrower_prefix_still_fires_its_timers(open_journal: Ope
 
 @pytest.mark.slow
 def test_payment_that_was_enqueued_in_time_beats_its_timeout(postgres_url: str, clock: ManualClock) -> None:
-    with journal.open(postgres_url, state=ORDERS, authorize=lambda actor, event, state: True, clock=clock) as service:
+    with journal.open(
+        postgres_url, create=True, state=ORDERS, authorize=lambda actor, event, state: True, clock=clock
+    ) as service:
         service.execute(place, "order-1", key="place")
         with connect(postgres_url) as db:
             service.enqueue(db, "order-1", "paid", op_id="pay")

@@ -27,7 +27,7 @@ class Service:
     """A service that charges for each event, and whose journal can be lost."""
 
     def __init__(self, new_location: Callable[[], str], backup: Path, clock: ManualClock) -> None:
-        self.j = journal.open(new_location(), state=ORDERS, clock=clock, grace=0)
+        self.j = journal.open(new_location(), create=True, state=ORDERS, clock=clock, grace=0)
         self.charges: list[str] = []
         self._new_location = new_location
         self._backup = backup

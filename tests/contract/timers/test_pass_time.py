@@ -18,7 +18,7 @@ def test_each_timer_fires_at_its_own_time_and_can_set_the_next(path: Any, clock:
         days = {1: 29, 2: 60, 3: 90}[event.sequence]  # The second timer is due as soon as it is set.
         return [Execute(set_renewal, "plan", START + days * DAY, name="renew")]
 
-    with journal.open(path, clock=clock) as j:
+    with journal.open(path, create=True, clock=clock) as j:
         j.execute(set_renewal, "plan", START + 30 * DAY, key="start")
         pass_time(j, clock, 70 * DAY, lambda: j.recover("billing", intents=renew))
         times = [*(event.at for event in j.read()), clock.now]
@@ -58,7 +58,7 @@ def test_async_journal_needs_the_async_form(path: Any, clock: ManualClock) -> No
         return []
 
     async def main() -> None:
-        async with journal.open_async(path, clock=clock) as j:
+        async with journal.open_async(path, create=True, clock=clock) as j:
             await j.cron("reports", "report", "30 2 * * *", "UTC", name="nightly")
             with pytest.raises(TypeError, match="pass_time_async"):
                 pass_time(j, clock, DAY)  # type: ignore[arg-type]  # the mistake under test

@@ -68,7 +68,7 @@ def open_journal(path: pathlib.Path, **options: Any) -> Journal:
 
 def build(path: pathlib.Path, scale: int) -> None:
     """Create a journal with a variety of records, stored on branch, leaf and overflow pages."""
-    with open_journal(path) as j:
+    with open_journal(path, create=True) as j:
         for index in range(12 * scale):
             j.append("orders", {"order": index, "text": "o" * 40}, op_id=f"order-{index}", actor="ann")
             j.effect(("mail", index), run=lambda index=index: f"m-{index}", reconcile=never)  # type: ignore[misc]  # mypy cannot infer a default
@@ -185,7 +185,7 @@ def verify_only_offsets(data: bytes, used: int) -> set[int]:
 def find_violation(path: pathlib.Path, baseline: Results, *, reads_detect: bool) -> str:
     """Describe how a corrupt journal misbehaves, or return an empty string if it does not."""
     try:
-        j = open_journal(path, create=False)
+        j = open_journal(path)
     except JournalError:
         return ""
     except Exception as error:

@@ -19,7 +19,7 @@ def charges(_event: Committed) -> list[Intent]:
 
 
 def sleep(location: str, handler: str, options: dict[str, Any]) -> None:
-    with journal.open(location, **options) as j:
+    with journal.open(location, create=True, **options) as j:
         handlers: dict[str, Any] = {
             "default": signal.SIG_DFL,
             "exit": lambda *_: sys.exit(),
@@ -31,7 +31,7 @@ def sleep(location: str, handler: str, options: dict[str, Any]) -> None:
 
 
 async def sleep_async(location: str, handler: str, options: dict[str, Any]) -> None:
-    async with journal.open_async(location, **options) as j:
+    async with journal.open_async(location, create=True, **options) as j:
         call = asyncio.create_task(j.recover("payments", intents=charges, max_sleep=2 * GRACE_SECONDS))
         handlers: dict[str, Any] = {
             "exit": sys.exit,

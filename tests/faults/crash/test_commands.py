@@ -56,7 +56,7 @@ def answer(j: Journal, request: Request, round_number: int) -> dict[str, Any]:
 
 def serve(location: str, answers: Path) -> None:
     """Answer batches of requests. With each, the parent can choose a point around a commit at which to crash."""
-    with journal.open(location, state=BALANCE) as j:
+    with journal.open(location, create=True, state=BALANCE) as j:
         injector = CrashInjector(0)
         around(type(j._store), "commit", injector, lambda *_: "a commit")
         while True:
@@ -137,7 +137,7 @@ def test_racing_commands_are_stored_once_despite_kills(
     processes: Processes, tmp_path: Path, request: pytest.FixtureRequest, store: str
 ) -> None:
     location = request.getfixturevalue("postgres_url") if store == "postgres" else str(tmp_path / "journal")
-    with journal.open(location, state=BALANCE) as j:
+    with journal.open(location, create=True, state=BALANCE) as j:
         j.append_across((name, "deposit", {"cents": DEPOSIT_CENTS}) for name in ACCOUNTS)
 
     requests = race(processes, location, tmp_path / "answers")

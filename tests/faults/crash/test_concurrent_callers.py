@@ -50,7 +50,7 @@ def test_threads_share_one_run_and_get_independent_results(tmp_path: pathlib.Pat
         runs.append(threading.get_ident())
         return {"message": ["message-1"]}
 
-    with journal.open(tmp_path / "journal", grace=0) as j, ThreadPoolExecutor(CALLERS) as threads:
+    with journal.open(tmp_path / "journal", create=True, grace=0) as j, ThreadPoolExecutor(CALLERS) as threads:
 
         def caller() -> dict[str, list[str]]:
             barrier.wait(timeout=60)
@@ -158,7 +158,7 @@ CHILD_CALLS: dict[str, Callable[[journal.Journal], object]] = {
 
 
 def fork_and_use_inherited_handle(workspace: Workspace) -> list[str]:
-    with journal.open(workspace.path, grace=0) as j:
+    with journal.open(workspace.path, create=True, grace=0) as j:
         j.append("s", {"by": "parent"}, op_id="before")
 
         def child() -> None:
@@ -179,7 +179,7 @@ def test_inherited_handle_raises_forked_error(processes: Processes, workspace: W
 
 
 def fork_and_open(workspace: Workspace) -> list[str]:
-    with journal.open(workspace.path, grace=0) as j:
+    with journal.open(workspace.path, create=True, grace=0) as j:
         j.append("s", {}, op_id="parent")
 
         def child() -> None:

@@ -54,7 +54,7 @@ def outside(tmp_path: pathlib.Path) -> pathlib.Path:
 def work(path: pathlib.Path, outside: pathlib.Path, name: str) -> int:
     """Run effects and append until the disk is full. Return the number of completed iterations."""
     count = 0
-    with journal.open(path, _map_size=2**20) as j:
+    with journal.open(path, create=True, _map_size=2**20) as j:
         send_to_parent("open")
         receive_from_parent()
         with contextlib.suppress(JournalFullError):
@@ -80,7 +80,7 @@ def unexpected_reconcile() -> None:
 
 def inspect_journal(path: pathlib.Path, *, readonly: bool) -> tuple[list[tuple[str, str]], dict[str, Any], list[str]]:
     """Return the operations, the phase of each effect and the problems found by `verify`."""
-    with journal.open(path, readonly=readonly) as j:
+    with journal.open(path, create=True, readonly=readonly) as j:
         operations = [(c.stream, c.op_id) for c in j.read()]
         phases = {repr(record.key): record.phase for record in j.effects()}
         return operations, phases, [finding.problem for finding in j.store.verify()]
@@ -123,7 +123,7 @@ def test_processes_that_fill_a_disk_lose_no_outcome(
 def pay_until_full(path: pathlib.Path, name: str) -> int:
     """Return the number of commands that succeeded."""
     count = 0
-    with journal.open(path, _map_size=2**20) as j, contextlib.suppress(JournalFullError):
+    with journal.open(path, create=True, _map_size=2**20) as j, contextlib.suppress(JournalFullError):
         send_to_parent("open")
         receive_from_parent()
         while True:
@@ -141,7 +141,7 @@ def test_commands_that_fill_a_disk_keep_their_keys(processes: Processes, disk: p
     counts = [worker.value() for worker in workers]
     mount("-o", f"remount,{LARGE}", str(disk))
 
-    with journal.open(disk / "journal") as j:
+    with journal.open(disk / "journal", create=True) as j:
         assert len(list(j.read())) == len(WALLETS) * sum(counts) > 0
         for index, count in enumerate(counts):
             for number in range(count + 1):
@@ -159,7 +159,7 @@ def test_full_disk_loses_no_timer_or_compensation(
 @pytest.mark.parametrize("by", ["backup", "restore"])
 def test_backup_and_restore_can_target_a_mount_point(disk: pathlib.Path, outside: pathlib.Path, by: str) -> None:
     """A directory cannot be renamed onto a mount point or across file systems."""
-    with journal.open(outside / "journal") as j:
+    with journal.open(outside / "journal", create=True) as j:
         j.append("s", 1, op_id="1")
         if by == "backup":
             assert j.store.backup(disk) == 1
@@ -175,7 +175,7 @@ def write_to_readonly(path: pathlib.Path) -> list[str]:
     raised = []
     for options in ({"readonly": True}, {}):
         try:
-            with journal.open(path, **options) as j:  # type: ignore[arg-type]  # the options vary
+            with journal.open(path, create=True, **options) as j:  # type: ignore[arg-type]  # the options vary
                 raised.append(f"opened with {[c.op_id for c in j.read()]}")
                 j.append("s", 2, op_id="2")
         except (journal.JournalError, OSError) as error:
@@ -184,7 +184,7 @@ def write_to_readonly(path: pathlib.Path) -> list[str]:
 
 
 def create(path: pathlib.Path) -> None:
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         j.append("s", 1, op_id="1")
 
 
@@ -210,7 +210,7 @@ def test_readonly_file_system_is_rejected_but_can_be_restored_from(
 
 
 def serve(path: pathlib.Path) -> None:
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         send_to_parent(j.head())
         receive_from_parent()
 
@@ -283,7 +283,7 @@ def test_new_reader_slots_work_on_a_full_disk(processes: Processes, disk: pathli
 def test_backup_on_a_full_disk_opens_once_there_is_space(processes: Processes, disk: pathlib.Path) -> None:
     """There is no space to create a lock file, which must not be reported as corruption."""
     path = disk / "journal"
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         j.append("s", 1, op_id="1")
         j.store.backup(disk / "backup")
     fill(disk)

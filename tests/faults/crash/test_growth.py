@@ -18,7 +18,7 @@ def work(workspace: Workspace, name: str) -> list[int]:
     """Append, run effects and read in several threads. Return the acknowledged positions."""
     ran: list[tuple[str, int, int]] = []
     lock = threading.Lock()
-    with journal.open(workspace.path, _map_size=MAP_BYTES_MIN) as j, ThreadPoolExecutor(THREADS) as pool:
+    with journal.open(workspace.path, create=True, _map_size=MAP_BYTES_MIN) as j, ThreadPoolExecutor(THREADS) as pool:
         send_to_parent("open")
         receive_from_parent()
 
@@ -54,7 +54,7 @@ def test_map_grows_under_threads_of_several_processes(processes: Processes, work
 
     positions = [position for worker in workers for position in worker.value()]
 
-    with journal.open(workspace.path, _map_size=MAP_BYTES_MIN) as j:
+    with journal.open(workspace.path, create=True, _map_size=MAP_BYTES_MIN) as j:
         assert sorted(positions) == [c.position for c in j.read()]
         assert len(list(j.effects(phase="accepted"))) == PROCESSES * THREADS * ROUNDS
         assert j.store.stats().map_bytes > 16 * MAP_BYTES_MIN

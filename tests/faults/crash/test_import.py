@@ -23,7 +23,7 @@ def kill_midway(event, state):
     if next(calls) == 300:
         os.kill(os.getpid(), signal.SIGKILL)
 
-journal.open(sys.argv[1], validate=kill_midway).store.import_events(map(json.loads, sys.stdin))
+journal.open(sys.argv[1], create=True, validate=kill_midway).store.import_events(map(json.loads, sys.stdin))
 """
 
 

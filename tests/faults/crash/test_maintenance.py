@@ -79,7 +79,7 @@ def inspect_journal(workspace: Workspace) -> State:
 
 def inspect_copy(path: str) -> tuple[int, list[str], list[str], bool]:
     """Return a copy's head before its gap, its operation IDs and findings, and whether it is marked as restored."""
-    with journal.open(path, events=Delivery, create=False) as j:
+    with journal.open(path, events=Delivery) as j:
         restored = j.admin.restored()
         operations = [committed.op_id for committed in j.read()]
         (gap,) = (entry for entry in j.store.log() if entry.kind == "gap")
@@ -140,7 +140,7 @@ def test_crash_during_backup_or_restore_leaves_no_partial_copy(
 
 def open_copy(workspace: Workspace, injector: CrashInjector) -> None:
     with injector.armed():
-        journal.open(path_in(workspace, BACKUP)).close()
+        journal.open(path_in(workspace, BACKUP), create=True).close()
 
 
 def test_crash_while_a_copy_is_first_opened_leaves_one_gap(processes: Processes, workspace: Workspace) -> None:
@@ -172,7 +172,7 @@ def test_copy_cannot_be_written_until_its_gap_fits_on_the_disk(processes: Proces
 
 def confirm_and_settle(workspace: Workspace, path: str) -> tuple[int, str | None]:
     service = Service(workspace, check_intent=False)
-    with journal.open(path, events=Delivery, grace=0) as j:
+    with journal.open(path, create=True, events=Delivery, grace=0) as j:
         assert j.recover(0, intents=service.intents) == 0  # No found result is accepted yet.
         j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
         settled = j.recover(0, intents=service.intents)

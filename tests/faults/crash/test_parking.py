@@ -50,7 +50,7 @@ def serve(location: str, directory: Path, concurrency: int) -> None:
         time.sleep(0.002)  # This lets more parks fall between the read of an event and its first intent.
         return [intent(event, step) for step in STEPS]
 
-    with journal.open(location, logger=RecordingLogger()) as j:
+    with journal.open(location, create=True, logger=RecordingLogger()) as j:
         send_to_parent("ready")
         retry = Retry(initial=0.002, maximum=0.002)
         run_consumer(
@@ -119,7 +119,7 @@ def test_parked_events_start_nothing_and_run_once_when_retried(
     location = request.getfixturevalue("postgres_url") if store == "postgres" else str(tmp_path / "journal")
     positions: list[int] = []
     starts_at_park = []
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         admin, service = j.admin, Service(processes, location, tmp_path)
         for number in range(PARKS):
             while len(positions) < min(number + EVENTS_AHEAD, PARKS):
@@ -150,13 +150,13 @@ def crash_at_poison(location: Path) -> None:
     def intents(event: Committed) -> list[Intent]:
         return crash() if event.op_id == "poison" else []
 
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         run_consumer(j, "orders", intents=intents)
 
 
 def test_retry_that_kills_its_process_is_given_up(processes: Processes, tmp_path: Path) -> None:
     location = tmp_path / "journal"
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         admin, position = j.admin, j.append("orders", 1, op_id="poison").position
         worker = processes.start(serve, str(location), tmp_path, 1)
         wait_until(partial(try_park, admin, position))

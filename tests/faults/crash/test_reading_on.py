@@ -36,7 +36,7 @@ def consume(api: str, location: str, payments: Payments) -> None:
 def test_event_that_has_killed_three_processes_runs_alone(processes: Processes, tmp_path: Path, api: str) -> None:
     location, payments = str(tmp_path / "journal"), Payments(tmp_path)
     interrupted = ["bob/charge", "cat/charge", "dan/charge"]
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         worker = processes.start(consume, api, location, payments)
         payments.start(j, "ann/charge")
         append(j, POISON, "eve/refund")

@@ -44,7 +44,7 @@ def test_sleep_ends_and_the_next_call_continues(
     errors: list[str],
 ) -> None:
     location = new_journal_location()
-    with journal.open(location, grace=sleeper.GRACE_SECONDS) as j:
+    with journal.open(location, create=True, grace=sleeper.GRACE_SECONDS) as j:
         event = j.append("orders", {}, op_id="1")
         assert j.recover("payments", intents=sleeper.charges).stopped
     process = processes.start(sleeper.main, str(tmp_path), location, api, handler)

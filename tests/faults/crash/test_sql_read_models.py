@@ -74,12 +74,12 @@ def install_injector(crash_at: int) -> CrashInjector:
 
 def deploy_and_crash(shop: Shop, version: int, crash_at: int) -> None:
     injector = install_injector(crash_at)
-    with journal.open(shop.location) as j, injector.armed():
+    with journal.open(shop.location, create=True) as j, injector.armed():
         catch_up(shop.model(version), j)
 
 
 def test_kill_during_a_reset_or_a_page_loses_and_repeats_no_event(processes: Processes, shop: Shop) -> None:
-    with journal.open(shop.location) as j:
+    with journal.open(shop.location, create=True) as j:
         positions = [event.position for event in j.append_all("till", [("a", 1), ("b", 2)])]
         catch_up(shop.model(1), j)
         for crash_at in itertools.count(1):
@@ -100,7 +100,7 @@ def test_kill_during_a_reset_or_a_page_loses_and_repeats_no_event(processes: Pro
 
 def continue_and_crash(shop: Shop, crash_at: int) -> None:
     injector = install_injector(crash_at)
-    with journal.open(shop.location) as j, running(shop.model(1), j):
+    with journal.open(shop.location, create=True) as j, running(shop.model(1), j):
         j.wait_for_cursor("sales", j.append("till", 1, op_id=f"first-{crash_at}").position)
         with injector.armed():
             j.wait_for_cursor("sales", j.append("till", 1, op_id=f"second-{crash_at}").position)
@@ -108,7 +108,7 @@ def continue_and_crash(shop: Shop, crash_at: int) -> None:
 
 def test_kill_loses_and_repeats_no_event(processes: Processes, shop: Shop) -> None:
     """Here the read model is already running, and its table has rows."""
-    with journal.open(shop.location) as j:
+    with journal.open(shop.location, create=True) as j:
         for crash_at in itertools.count(1):
             child = processes.start(continue_and_crash, shop, crash_at)
             if child.wait() != KILLED:
@@ -124,7 +124,7 @@ def test_kill_loses_and_repeats_no_event(processes: Processes, shop: Shop) -> No
 
 
 def serve(shop: Shop, version: int) -> None:
-    with journal.open(shop.location) as j, shop.model(version).running(j):
+    with journal.open(shop.location, create=True) as j, shop.model(version).running(j):
         send_to_parent("started")
         receive_from_parent()
 
@@ -141,7 +141,7 @@ def test_new_version_takes_the_projection_from_old_processes_that_keep_running(
         j.wait_for_cursor("sales", j.append("till", 1, op_id=op_id).position)
         assert shop.rows() == [(version, event.position) for event in j.read()]
 
-    with journal.open(shop.location) as j:
+    with journal.open(shop.location, create=True) as j:
         old = start(2, version=1)
         sell_and_check("before", version=1)
 

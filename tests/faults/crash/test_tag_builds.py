@@ -50,19 +50,19 @@ def register(j: Journal, count: int) -> None:
 
 
 def register_with(location: str, tags: list[Tag[Registered]], count: int) -> None:
-    with journal.open(location, events=Registered, tags=tags) as j:
+    with journal.open(location, create=True, events=Registered, tags=tags) as j:
         register(j, count)
 
 
 def assert_reads_equal_filters(location: str, tag: Tag[Registered], *, readonly: bool = False) -> None:
-    with journal.open(location, events=Registered, tags=[tag], readonly=readonly) as j:
+    with journal.open(location, create=True, events=Registered, tags=[tag], readonly=readonly) as j:
         events = list(j.read())
         for name in NAMES:
             assert list(j.read(tag(name))) == [event for event in events if event.data.name == name]
 
 
 def assert_verifies(location: str, tag: Tag[Registered]) -> None:
-    with journal.open(location, events=Registered, tags=[tag]) as j:
+    with journal.open(location, create=True, events=Registered, tags=[tag]) as j:
         assert list(j.store.verify(deep=True)) == []
 
 
@@ -77,12 +77,12 @@ def crashing_at(j: Journal, point: int) -> Iterator[None]:
 
 def build(location: str, tag: Tag[Registered], point: int) -> None:
     building._BUILD_EVENTS = PAGE_EVENTS  # type: ignore[misc]  # child process only
-    with journal.open(location, events=Registered, tags=[tag]) as j, crashing_at(j, point):
+    with journal.open(location, create=True, events=Registered, tags=[tag]) as j, crashing_at(j, point):
         list(j.read(tag("ann")))
 
 
 def register_without_the_tag(location: str, point: int) -> None:
-    with journal.open(location, events=Registered) as j, crashing_at(j, point):
+    with journal.open(location, create=True, events=Registered) as j, crashing_at(j, point):
         register(j, 1)
 
 
@@ -103,7 +103,7 @@ def count_examined(location: str, tag_name: str) -> int:
         return event.name
 
     tag = Tag(tag_name, Registered, note_name)
-    with journal.open(location, events=Registered, tags=[tag]) as j:
+    with journal.open(location, create=True, events=Registered, tags=[tag]) as j:
         assert list(j.read(tag("nobody"))) == []
     return len(examined)
 
@@ -147,6 +147,6 @@ def test_killed_writer_without_the_tag_hides_no_event(processes: Processes, loca
         assert_reads_equal_filters(location, BY_NAME)
         point += 1
 
-    with journal.open(location, events=Registered) as j:
+    with journal.open(location, create=True, events=Registered) as j:
         assert len(list(j.read())) > 1, "no writer was killed after it had stored its event"
     assert_verifies(location, BY_NAME)

@@ -50,7 +50,7 @@ def serve(location: str, answers: Path, *, has_guards: bool) -> None:
     delay_commits(patch)
     if not has_guards:
         remove_tag_guards(patch)
-    with journal.open(location, **OPTIONS) as j:
+    with journal.open(location, create=True, **OPTIONS) as j:
         injector = CrashInjector(NEVER)
         around(type(j._store), "commit", injector, lambda *_: "a commit")
         while True:
@@ -101,7 +101,7 @@ class Competition:
 
     def check(self) -> None:
         """Check the rules, and that the journal has exactly the events that the clients were told about."""
-        with journal.open(self._location, **OPTIONS) as j:
+        with journal.open(self._location, create=True, **OPTIONS) as j:
             events = list(j.read())
             for name, rounds in self._rounds.items():
                 EXAMPLES[name].check([event.data for event in events], rounds, CLIENTS)
@@ -153,7 +153,7 @@ def replicated(new_cluster: object, processes: Processes) -> Iterator[Server]:
 @pytest.mark.postgres
 def test_rules_hold_through_lossless_failovers(processes: Processes, replicated: Server, tmp_path: Path) -> None:
     proxy, url = replicated.connect()
-    journal.open(url).close()
+    journal.open(url, create=True).close()
     competition = Competition(processes, url, tmp_path)
 
     def fail_over(stall: Stall) -> None:

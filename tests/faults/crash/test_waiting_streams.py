@@ -34,7 +34,7 @@ def location(tmp_path: Path) -> str:
 
 @pytest.fixture
 def j(location: str) -> Iterator[Journal]:
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         yield j
 
 

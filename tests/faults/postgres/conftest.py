@@ -21,7 +21,7 @@ from tests.support.threads import TIMEOUT_SECONDS
 def cluster(new_cluster: Callable[..., Cluster]) -> Cluster:
     """Return a server with an empty journal, on which a slow machine does not make owners silent."""
     cluster = new_cluster(autovacuum="off", bgwriter_lru_maxpages=0, wal_keep_size="64MB")
-    journal.open(cluster.url).close()
+    journal.open(cluster.url, create=True).close()
     sql(cluster.url, "UPDATE header SET silent_after = '1 hour'")
     return cluster
 
@@ -37,7 +37,7 @@ def open_journal(cluster: Cluster) -> Iterator[Open]:
     with contextlib.ExitStack() as stack:
 
         def open_(url: str = cluster.url, wait_timeout: float = TIMEOUT_SECONDS, **options: Any) -> journal.Journal:
-            return stack.enter_context(journal.open(url, wait_timeout=wait_timeout, grace=0, **options))
+            return stack.enter_context(journal.open(url, create=True, wait_timeout=wait_timeout, grace=0, **options))
 
         yield open_
 

@@ -31,7 +31,7 @@ CLONE_NEWNET = 0x4000_0000
 def race(url: str, provider: FileProvider) -> list[tuple[int, int]]:
     """Append and deliver "0", "1", ... until a message arrives. Return the acknowledged positions and proofs."""
     results: list[tuple[int, int]] = []
-    with journal.open(url, wait_timeout=TIMEOUT_SECONDS, state=sum_reducer("n"), grace=0) as j:
+    with journal.open(url, create=True, wait_timeout=TIMEOUT_SECONDS, state=sum_reducer("n"), grace=0) as j:
         send_to_parent("opened")
         while not Child.channel.poll():
             key = str(len(results))
@@ -45,7 +45,7 @@ def open_remotely(url: str, hours_ahead: int) -> journal.Journal:
     real = time.time_ns
     mock.patch.object(socket, "gethostname", return_value=f"host-{os.getpid()}").start()
     mock.patch.object(time, "time_ns", side_effect=lambda: real() + hours_ahead * 3_600 * 10**9).start()
-    return journal.open(url, clock=time.time_ns, wait_timeout=0, grace=GRACE)
+    return journal.open(url, create=True, clock=time.time_ns, wait_timeout=0, grace=GRACE)
 
 
 def outcome_of(call: Callable[[], Any]) -> str:
@@ -126,7 +126,7 @@ def work(url: str, provider: FileProvider, *, pauses: bool) -> None:
     intents = partial(two_mails, provider, pause)
     receive_from_parent()
     with (
-        journal.open(url, run_timeout=4, grace=2, wait_timeout=5) as j,
+        journal.open(url, create=True, run_timeout=4, grace=2, wait_timeout=5) as j,
         j.consumer("mails", intents=intents, start="beginning", concurrency=2, retry=Retry(maximum=1)),
     ):
         if pauses:
@@ -148,7 +148,7 @@ def fork_in_effect(url: str, provider: FileProvider) -> int:
     def in_child() -> None:
         with pytest.raises(journal.errors.JournalClosedError):
             j.head()
-        with journal.open(url, wait_timeout=0) as reopened:
+        with journal.open(url, create=True, wait_timeout=0) as reopened:
             with pytest.raises(journal.errors.EffectInFlightError):
                 provider.effect(reopened, "parent")
             provider.effect(reopened, "child")

@@ -110,7 +110,7 @@ def sell(tx: Transaction, order: Order, directory: str) -> None:
 
 
 def open_shop(url: str) -> Journal:
-    return journal.open(url, events=Placed | Paid | SoldOut, grace=0, run_timeout=RUN_TIMEOUT_SECONDS)
+    return journal.open(url, create=True, events=Placed | Paid | SoldOut, grace=0, run_timeout=RUN_TIMEOUT_SECONDS)
 
 
 def request(j: Journal, provider: Provider, orders: list[Order]) -> None:

@@ -31,7 +31,7 @@ class Registered:
 def test_16_simultaneous_first_opens_share_one_journal(postgres_url: str) -> None:
     def append(number: int) -> int:
         barrier.wait()
-        with journal.open(postgres_url) as j:
+        with journal.open(postgres_url, create=True) as j:
             assert j.admin.restored() is None
             return j.append("s", number, op_id=str(number)).sequence
 
@@ -50,10 +50,10 @@ def test_each_role_can_do_only_its_own_work(new_cluster: Any, tmp_path: Path) ->
         "".join(f"CREATE ROLE {role} LOGIN PASSWORD 'secret';" for role in roles)
         + "CREATE SCHEMA journal AUTHORIZATION owner",
     )
-    assert run("store", "migrate", owner).exit_code == 0
+    assert run("init", owner).exit_code == 0
     for role in roles[1:]:
         sql(owner, f"CALL grant_access('{role}', '{role}')")
-    journal.open(tmp_path / "old").close()
+    journal.open(tmp_path / "old", create=True).close()
     assert "owns the schema" in run("store", "move", tmp_path / "old", writer).output
     assert run("store", "move", tmp_path / "old", owner).exit_code == 0
 
@@ -67,14 +67,14 @@ def test_each_role_can_do_only_its_own_work(new_cluster: Any, tmp_path: Path) ->
     for url, statement in ((enqueuer, "TABLE outbox"), (enqueuer, "TABLE log"), (writer, "DELETE FROM map")):
         with pytest.raises(InsufficientPrivilege):
             sql(url, statement)
-    with journal.open(writer) as j:
+    with journal.open(writer, create=True) as j:
         assert j.drain() == 2
         j.save_cursor("mailer", 0)
         assert j.admin.move_cursor("mailer", "end", actor="eve", reason="old").events == 2
     assert run("store", "verify", reader).exit_code == 0
     assert "owns the schema" in run("store", "move", writer, tmp_path / "new").output
     assert run("store", "move", owner, tmp_path / "new").exit_code == 0
-    with journal.open(tmp_path / "new") as j:
+    with journal.open(tmp_path / "new", create=True) as j:
         assert [each.action for each in j.admin.status().cursors[0].actions] == ["move"]
 
 
@@ -88,10 +88,10 @@ def test_documented_statements_reduce_a_writer_to_a_reader(new_cluster: Any) -> 
     for role in ("owner", "reports"):
         sql(admin, f"CREATE ROLE {role} LOGIN PASSWORD 'secret'")
     sql(admin, "CREATE SCHEMA journal AUTHORIZATION owner")
-    assert run("store", "migrate", owner).exit_code == 0
+    assert run("init", owner).exit_code == 0
     sql(owner, "CALL grant_access('reports', 'writer')")
 
-    with journal.open(reports) as j:
+    with journal.open(reports, create=True) as j:
         j.append("s", 1, op_id="before")
         sql(owner, statements)
         with pytest.raises(PermissionError):
@@ -145,7 +145,7 @@ def test_roles_get_only_their_own_access_after_a_restore_without_privileges(clus
     from psycopg.errors import InsufficientPrivilege
 
     reader, enqueuer, sender, writer = add_roles(cluster, *ACCESS_LEVELS)
-    journal.open(owner).close()
+    journal.open(owner, create=True).close()
     grant_each_level(owner)
     before = set(sql(owner, CALLABLE_ROUTINES))
     restore_without_privileges(cluster, owner)
@@ -158,7 +158,7 @@ def test_roles_get_only_their_own_access_after_a_restore_without_privileges(clus
     for call in ("manage_v6('heartbeat', '{}', NULL)", "commit_v6(NULL, NULL, NULL)", "move_v6('{}')"):
         with pytest.raises(InsufficientPrivilege), connect(reader, autocommit=True) as connection:
             connection.execute(f"CALL {call}")
-    with journal.open(writer) as j:
+    with journal.open(writer, create=True) as j:
         j.admin.confirm_restored(without_logs=True, actor="ann", reason="nothing was lost")
         for url, actor in ((reader, ""), (reader, "admin"), (enqueuer, "admin")):
             with pytest.raises(InsufficientPrivilege), connect(url) as connection:
@@ -177,9 +177,9 @@ def test_owner_that_grants_access_to_itself_locks_out_a_role_that_may_read_all_d
 ) -> None:
     (analyst,) = add_roles(cluster, "analyst")
     sql(cluster.url, "GRANT pg_read_all_data TO analyst")
-    journal.open(owner).close()
+    journal.open(owner, create=True).close()
     restore_without_privileges(cluster, owner)
-    journal.open(analyst).close()
+    journal.open(analyst, create=True).close()
 
     sql(owner, "CALL grant_access('owner', 'writer')")
 
@@ -193,17 +193,17 @@ def test_owner_that_grants_access_to_itself_locks_out_a_role_that_may_read_all_d
 def test_dump_of_rc8_needs_a_migration_before_the_grants(cluster: Cluster, owner: str, tmp_path: Path) -> None:
     reader, _, _, writer = add_roles(cluster, *ACCESS_LEVELS)
     Fixture("v1.0.0rc8", "giving_up", "postgres").load(owner, tmp_path)
-    journal.open(owner).close()
+    journal.open(owner, create=True).close()
     restore_without_privileges(cluster, owner)
     grant_each_level(owner)
     assert ("reader", "apply_batch") in sql(owner, CALLABLE_ROUTINES)
 
-    assert run("store", "migrate", owner).exit_code == 0
+    assert run("init", owner).exit_code == 0
     grant_each_level(owner)
 
     with pytest.raises(PermissionError, match="grant_access"):
         journal.open(reader)
-    with journal.open(writer) as j:
+    with journal.open(writer, create=True) as j:
         assert j.admin.status().restore_unconfirmed
 
 
@@ -234,12 +234,12 @@ def test_each_role_keeps_its_access_through_a_migration(
     sql(owner, "ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO reader, enqueuer")
     before = {name: set(sql(owner, GRANTS, f"{name}_v6")) for name in ("enqueue", "send")}
 
-    assert run("store", "migrate", owner).exit_code == 0
+    assert run("init", owner).exit_code == 0
 
     assert {name: set(sql(owner, GRANTS, f"{name}_v11")) for name in before} == before
     with pytest.raises(PermissionError, match="grant_access"):
         journal.open(reader)
-    with journal.open(writer) as j:
+    with journal.open(writer, create=True) as j:
         for url, actor in ((reader, ""), (reader, "admin"), (enqueuer, "admin")):
             with pytest.raises(InsufficientPrivilege), connect(url) as connection:
                 j.enqueue(connection, "payouts", 1, op_id="forged", actor=actor)
@@ -255,7 +255,7 @@ def test_only_the_owner_can_grant_access(cluster: Cluster, owner: str) -> None:
     from psycopg.errors import InsufficientPrivilege
 
     writer, landlord, _ = add_roles(cluster, "writer", "landlord", "reader")
-    journal.open(owner).close()
+    journal.open(owner, create=True).close()
     sql(owner, "CALL grant_access('writer', 'writer')")
     sql(cluster.url, "ALTER SCHEMA journal OWNER TO landlord; GRANT pg_read_all_data TO landlord")
 
@@ -270,13 +270,13 @@ def test_writer_builds_a_tag_that_a_reader_can_use(new_cluster: Any) -> None:
     url = new_cluster().url
     by_name = journal.Tag("username", Registered, lambda event: event.name)
     options: dict[str, Any] = {"events": Registered, "tags": [by_name]}
-    with journal.open(url, events=Registered) as j:
+    with journal.open(url, create=True, events=Registered) as j:
         j.append("users", Registered("ann"), op_id="old")
     for role in ("writer", "reader"):
         sql(url, f"CREATE ROLE {role} LOGIN PASSWORD 'secret'; CALL grant_access('{role}', '{role}')")
 
     with (
-        journal.open(url.replace("postgres@", "writer:secret@"), **options) as writer,
+        journal.open(url.replace("postgres@", "writer:secret@"), create=True, **options) as writer,
         journal.open(url.replace("postgres@", "reader:secret@"), readonly=True, **options) as reader,
     ):
         assert [event.op_id for event in reader.read(by_name("ann"))] == ["old"]
@@ -295,7 +295,7 @@ def test_only_a_sender_can_name_an_actor(new_cluster: Any) -> None:
         sql(url, f"CREATE ROLE {role} LOGIN PASSWORD 'secret'; CALL grant_access('{role}', '{role}')")
         return str(url.replace("postgres@", f"{role}:secret@"))
 
-    with journal.open(url) as j:
+    with journal.open(url, create=True) as j:
         enqueuer = grant("enqueuer")
         with connect(enqueuer) as connection:
             j.enqueue(connection, "s", 1, op_id="anonymous")
@@ -349,7 +349,7 @@ def test_planted_routines_are_never_called(new_cluster: Any) -> None:
     from psycopg import Error
 
     url = new_cluster().url
-    journal.open(url).close()
+    journal.open(url, create=True).close()
     script = run("store", "migrate", url, "--sql").stdout
     names = [*re.findall(r"(\w+)\(", script), "pg_has_role", "pg_total_relation_size"]
     own = "SELECT proname, oidvectortypes(proargtypes) FROM pg_proc WHERE pronamespace = 'journal'::regnamespace"
@@ -388,7 +388,7 @@ def test_planted_routines_are_never_called(new_cluster: Any) -> None:
 
 def test_commands_accept_a_url_and_never_show_its_password(new_cluster: Any, tmp_path: Path) -> None:
     url = new_cluster().url.replace("@", ":hunter2@")
-    with journal.open(url) as j:
+    with journal.open(url, create=True) as j:
         fill(j)
     plain = (
         "status",

@@ -78,7 +78,7 @@ def running_shop(
     url: str, api: Any = journal, *, connect: Callable[[], Any] | None = None, **options: Any
 ) -> Iterator[Shop]:
     logger = RecordingLogger()
-    with journal.open(url) as web, api.open(url, logger=logger, connect=connect) as worker:
+    with journal.open(url, create=True) as web, api.open(url, logger=logger, connect=connect) as worker:
         shop = Shop(web, worker, logger)
         with worker.consumer("mail", intents=shop.mails, retry=Retry(initial=0.01), **options):
             yield shop
@@ -164,7 +164,7 @@ def fork_while_listening(url: str) -> None:
     def in_child() -> None:
         with contextlib.suppress(journal.errors.JournalClosedError):
             shop.worker.close()
-        journal.open(url).close()
+        journal.open(url, create=True).close()
 
     with running_shop(url) as shop:
         shop.order_until_listening(url)

@@ -58,7 +58,9 @@ class Shop:
         log.touch()
         self.logs.append(log)
         state = Reducer(list, add_basket, list[str])
-        j = journal.open(self.url, state=state, logger=json_logger(log), grace=0, wait_timeout=TIMEOUT_SECONDS)
+        j = journal.open(
+            self.url, create=True, state=state, logger=json_logger(log), grace=0, wait_timeout=TIMEOUT_SECONDS
+        )
         return self._stack.enter_context(j)
 
     def start_billing(self) -> None:
@@ -156,7 +158,7 @@ def server() -> Iterator[ReplicatedServer]:
 @pytest.fixture
 def open_shop(server: ReplicatedServer, tmp_path: Path) -> Iterator[Callable[[], Shop]]:
     _, url = server.connect()
-    journal.open(url).close()
+    journal.open(url, create=True).close()
     sql(url, "UPDATE header SET silent_after = '1 hour'")  # A slow machine must not make the owners silent.
     with contextlib.ExitStack() as stack:
         yield partial(Shop, url, tmp_path, stack)

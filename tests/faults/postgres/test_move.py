@@ -48,7 +48,7 @@ def new_pair(new_locations: Callable[[], list[str]]) -> Callable[[], list[str]]:
 
     def new() -> list[str]:
         pair = new_locations()
-        with journal.open(pair[0], state=COUNT) as j:
+        with journal.open(pair[0], create=True, state=COUNT) as j:
             fill(j)
             j.save_cursor("mailer", 1)
         return pair
@@ -73,7 +73,7 @@ def contents(location: str | Path) -> list[Any]:
 def is_writable(location: str, journal_id: str) -> bool:
     with (
         contextlib.suppress(FileNotFoundError, journal.errors.JournalUnavailableError),
-        journal.open(location, create=False) as j,
+        journal.open(location) as j,
     ):
         return j.journal_id == journal_id
     return False
@@ -142,7 +142,7 @@ def test_copy_that_fails_its_check_leaves_the_source_in_use(new_pair: Any) -> No
 
     with pytest.raises(journal.errors.JournalUnavailableError, match="incomplete copy"):
         journal.open(target)
-    with journal.open(source, state=COUNT) as j:
+    with journal.open(source, create=True, state=COUNT) as j:
         j.append("orders", {}, op_id="after-the-failure")
     expected = contents(source)
     assert move(source, target) == 11
@@ -184,7 +184,7 @@ def test_move_cannot_activate_a_copy_whose_source_another_move_has_unsealed(new_
         return contextlib.nullcontext(lambda _: None)
 
     source, target = new_postgres_url(), new_postgres_url()
-    with journal.open(source) as j:
+    with journal.open(source, create=True) as j:
         fill(j)
     with ThreadPoolExecutor() as pool, contextlib.ExitStack() as stack:
         stack.callback(may_activate.set)
@@ -228,7 +228,7 @@ def test_incomplete_copy_does_not_verify(new_pair: Any) -> None:
 @pytest.mark.usefixtures("small_pages")
 def test_operations_pruned_after_the_first_pass_leave_the_copy(new_pair: Any) -> None:
     source, target = new_pair()
-    with journal.open(source, state=COUNT) as j:
+    with journal.open(source, create=True, state=COUNT) as j:
         *old, _ = j.append_all("many", [(name, 1) for name in "abcd"])
     with in_use(source), pytest.raises(journal.errors.JournalBusyError):
         move(source, target)
@@ -241,13 +241,13 @@ def test_operations_pruned_after_the_first_pass_leave_the_copy(new_pair: Any) ->
     move(source, target)
 
     assert contents(target) == expected
-    with journal.open(target) as j:
+    with journal.open(target, create=True) as j:
         assert [each.op_id for each in j.read("many")] == ["d"]
 
 
 def test_records_rewritten_after_the_first_pass_are_copied_again(new_pair: Any) -> None:
     source, target = new_pair()
-    with journal.open(source, state=COUNT) as j:
+    with journal.open(source, create=True, state=COUNT) as j:
         j.append_all("many", [(str(n), n) for n in range(2_100)])
     with in_use(source), pytest.raises(journal.errors.JournalBusyError):
         move(source, target)
@@ -272,7 +272,8 @@ def test_records_rewritten_after_the_first_pass_are_copied_again(new_pair: Any) 
 def in_use(location: str) -> Iterator[None]:
     """Keep an effect in flight in another process, which is killed at the end of the block."""
     script = (
-        "import journal, sys; journal.open(sys.argv[1], grace=0).effect('in-flight', run=lambda: input('running\\n'))"
+        "import journal, sys; journal.open(sys.argv[1], create=True, grace=0)"
+        ".effect('in-flight', run=lambda: input('running\\n'))"
     )
     with subprocess.Popen(
         [sys.executable, "-c", script, location], stdin=subprocess.PIPE, stdout=subprocess.PIPE
@@ -293,7 +294,7 @@ def test_owner_that_died_before_the_move_counts_as_ended(new_pair: Any) -> None:
     with in_use(source):
         pass
     move(source, target)
-    with journal.open(target, grace=0) as j:
+    with journal.open(target, create=True, grace=0) as j:
         assert isinstance(j.effect("in-flight", run=lambda: "sent", reconcile=not_performed), journal.Accepted)
 
 
@@ -315,19 +316,19 @@ def test_overtaken_move_cannot_change_the_active_target(new_postgres_url: Any) -
     def progress(step: str, _: object) -> Any:
         if step == "copying changes":
             move(source, target)
-            with journal.open(target) as j:
+            with journal.open(target, create=True) as j:
                 j.append("s", 1, op_id="kept")
         return contextlib.nullcontext(lambda _: None)
 
     source, target = new_postgres_url(), new_postgres_url()
-    journal.open(source).close()
+    journal.open(source, create=True).close()
     with pytest.raises(journal.errors.JournalBusyError, match="taken over"):
         move(source, target, progress)
     assert sql(target, "SELECT op_id FROM operations") == [("kept",)]
 
 
 def test_corrupt_source_is_not_sealed(postgres_url: str, tmp_path: Path) -> None:
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         fill(j)
     sql(postgres_url, "DELETE FROM map WHERE position = 4")
     with pytest.raises(journal.errors.CorruptRecordError):
@@ -348,7 +349,7 @@ def test_corrupt_source_is_not_sealed(postgres_url: str, tmp_path: Path) -> None
     ids=["undecodable", "no-value", "negative-position", "long-key", "index-with-value", "negative-index"],
 )
 def test_verify_reports_a_row_that_cannot_be_copied(postgres_url: str, damage: str, table: str) -> None:
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         fill(j)
         j.save_cursor("mailer", 1)
     sql(postgres_url, damage)
@@ -374,14 +375,14 @@ def event(stream: str = "s", payload: bytes = b"1", metadata: bytes = b"", at: i
 def test_verify_reports_a_record_that_the_other_store_cannot_hold(
     postgres_url: str, tmp_path: Path, store: str, record: Any
 ) -> None:
-    with journal.open(postgres_url if store == "postgres" else tmp_path) as j:
+    with journal.open(postgres_url if store == "postgres" else tmp_path, create=True) as j:
         j._handle.group.commit([Pending(Write(records=[record]))])
         assert [(finding.table, finding.position) for finding in j.store.verify()] == [("log", 1)]
 
 
 def test_move_loses_no_outbox_entry(new_postgres_url: Any, tmp_path: Path) -> None:
     source, target = new_postgres_url(), new_postgres_url()
-    journal.open(source).close()
+    journal.open(source, create=True).close()
     with journal.open(source, readonly=True) as j, connect(source) as early, connect(source) as stale:
         stale.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT 1")
         j.enqueue(early, "s", 1, op_id="early")
@@ -392,7 +393,7 @@ def test_move_loses_no_outbox_entry(new_postgres_url: Any, tmp_path: Path) -> No
         with pytest.raises(stale.IntegrityError, match="journal_was_moved"):
             j.enqueue(stale, "s", 2, op_id="stale")
     move(tmp_path, target)
-    with journal.open(target) as j:
+    with journal.open(target, create=True) as j:
         with connect(target) as connection:
             j.enqueue(connection, "s", 3, op_id="later")
         j.drain()
@@ -402,7 +403,7 @@ def test_move_loses_no_outbox_entry(new_postgres_url: Any, tmp_path: Path) -> No
 def test_nul_and_largest_values_survive_a_round_trip(new_postgres_url: Any, tmp_path: Path) -> None:
     source, target = new_postgres_url(), new_postgres_url()
     name, value = "\x00" + os.urandom(2_048).hex()[1:], "\x00" + "x" * (16 * 1024 * 1024 - 8)
-    with journal.open(source) as j:
+    with journal.open(source, create=True) as j:
         with connect(source) as connection:
             j.enqueue(connection, name[:255], value, op_id=name, actor=name)
         j.drain()
@@ -411,7 +412,7 @@ def test_nul_and_largest_values_survive_a_round_trip(new_postgres_url: Any, tmp_
     move(tmp_path, target)
     query = "SELECT position, digest, checksum FROM log ORDER BY position"
     assert sql(target, query) == sql(source, query)
-    with journal.open(target) as j:
+    with journal.open(target, create=True) as j:
         assert [(one.op_id, one.data == value) for one in j.read(name[:255])] == [(name, True)]
         assert [(one.key, one.proof) for one in j.effects()] == [(name, value[:65_529])]
 
@@ -443,8 +444,8 @@ def test_creation_killed_at_each_statement_leaves_nothing(new_cluster: Any) -> N
 
 
 def test_move_rejects_an_empty_target_with_an_uncommitted_outbox_entry(postgres_url: str, tmp_path: Path) -> None:
-    journal.open(tmp_path / "source").close()
-    with journal.open(postgres_url) as j:
+    journal.open(tmp_path / "source", create=True).close()
+    with journal.open(postgres_url, create=True) as j:
         with connect(postgres_url) as connection:
             j.enqueue(connection, "orders", 7, op_id="7")
             with pytest.raises(journal.errors.JournalBusyError):

@@ -52,7 +52,7 @@ def work(url: str, provider: FileProvider, own_region: str) -> None:
         )
         consumers.enter_context(consumer)
 
-    with journal.open(url, wait_timeout=1.5 * SILENCE_SECONDS) as j, contextlib.ExitStack() as consumers:
+    with journal.open(url, create=True, wait_timeout=1.5 * SILENCE_SECONDS) as j, contextlib.ExitStack() as consumers:
         consume(own_region)
         for _ in range(CONCURRENCY):
             started.acquire()
@@ -72,7 +72,7 @@ def test_outage_with_effects_in_progress_needs_no_operator(
     cluster: Cluster, proxy: Proxy, processes: Processes, provider: FileProvider
 ) -> None:
     """Half of the effects end during the outage, and the others a silence period after it."""
-    with journal.open(cluster.url) as j:
+    with journal.open(cluster.url, create=True) as j:
         events = [j.append(region, n, op_id=f"{region}-{n}") for region in REGIONS for n in range(CONCURRENCY)]
         workers = [processes.start(work, proxy.url, provider, region) for region in REGIONS]
         for worker in workers:

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.postgres
 
 def test_log_matches_the_table_despite_rollbacks_refusals_and_a_long_transaction(postgres_url: str) -> None:
     def drain() -> int:
-        with journal.open(postgres_url, authorize=lambda _actor, number, _state: number != 7) as drainer:
+        with journal.open(postgres_url, create=True, authorize=lambda _actor, number, _state: number != 7) as drainer:
             count = 0
             while not done.wait(0.01):
                 count += drainer.drain()
@@ -60,7 +60,7 @@ def test_log_matches_the_table_despite_rollbacks_refusals_and_a_long_transaction
 
 DRAINER = """
 import os, sys, journal
-j = journal.open(sys.argv[1])
+j = journal.open(sys.argv[1], create=True)
 execute = j._store.client.execute
 
 def execute_and_die(statement, *arguments):
@@ -79,7 +79,7 @@ j.drain()
 def test_drainer_killed_at_its_commit_leaves_each_entry_in_one_place(
     postgres_url: str, moment: str, logged: int
 ) -> None:
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         with connect(postgres_url) as connection:
             for stream in "abc":
                 j.enqueue(connection, stream, 1, op_id="1")
@@ -102,7 +102,7 @@ def test_compact_and_save_cursor_cannot_both_succeed(
         "compact": lambda j: j.store.compact("s", 1),
         "save_cursor": lambda j: j.save_cursor("c", 0),
     }
-    with journal.open(postgres_url) as slow, journal.open(postgres_url) as fast:
+    with journal.open(postgres_url, create=True) as slow, journal.open(postgres_url) as fast:
         slow.append("s", 1, op_id="1")
         client = vars(slow._store)["client"]
         execute = client.execute
@@ -127,7 +127,7 @@ def intents(event):
         signal.raise_signal(signal.SIGSTOP)  # With os.kill, this thread could go on until another one gets the signal.
     yield journal.Intent("mail", lambda: send("mail"), idempotent=False)
 
-with journal.open(url) as j, j.consumer("orders", intents=intents, start="beginning"):
+with journal.open(url, create=True) as j, j.consumer("orders", intents=intents, start="beginning"):
     print("started", flush=True)
     j.wait_for_cursor("orders", j.append("orders", 1, op_id="1").position, timeout=120)
 """
@@ -135,7 +135,7 @@ with journal.open(url) as j, j.consumer("orders", intents=intents, start="beginn
 
 def test_consumer_of_a_frozen_process_is_taken_over_once_it_is_silent(postgres_url: str, tmp_path: Path) -> None:
     command = [sys.executable, "-c", CONSUMER, postgres_url, str(tmp_path / "provider")]
-    with journal.open(postgres_url) as j, subprocess.Popen([*command, "frozen"]) as frozen:
+    with journal.open(postgres_url, create=True) as j, subprocess.Popen([*command, "frozen"]) as frozen:
         try:
             assert os.WIFSTOPPED(os.waitpid(frozen.pid, os.WUNTRACED)[1])
             sql(postgres_url, "UPDATE header SET silent_after = '1 hour'")

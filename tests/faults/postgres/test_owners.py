@@ -150,7 +150,7 @@ def test_other_hosts_take_over_the_consumer_of_a_partitioned_host(
         j.wait_for_cursor("mails", last.position, timeout=TIMEOUT_SECONDS)
         return [j.result(("mail", f"{name}/{n}")) for name in names for n in (1, 2)]
 
-    with journal.open(url) as j, contextlib.closing(Audit(url, provider)) as audit:
+    with journal.open(url, create=True) as j, contextlib.closing(Audit(url, provider)) as audit:
         notify("sent", "unsent")
         for worker in workers:
             worker.send("start")

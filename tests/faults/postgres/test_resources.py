@@ -91,7 +91,7 @@ def small_disk(cluster: Cluster) -> Iterator[Path]:
     try:
         sql(cluster.url, f"CREATE TABLESPACE small LOCATION '{disk}'")
         sql(cluster.url, "DROP SCHEMA journal CASCADE; ALTER DATABASE postgres SET default_tablespace = small")
-        journal.open(cluster.url).close()
+        journal.open(cluster.url, create=True).close()
         yield disk
     finally:
         subprocess.run(["umount", "-l", disk], check=True)

@@ -69,13 +69,13 @@ def errors() -> list[BaseException]:
 @pytest.fixture
 def payroll(postgres_url: str, errors: list[BaseException]) -> Iterator[Payroll]:
     log = RecordingLogger()
-    with journal.open(postgres_url, logger=log, on_error=errors.append) as j:
+    with journal.open(postgres_url, create=True, logger=log, on_error=errors.append) as j:
         yield Payroll(j, log)
 
 
 @pytest.fixture
 def other(postgres_url: str) -> Iterator[Journal]:
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         yield j
 
 
@@ -286,7 +286,7 @@ def test_refresh_does_not_hide_an_event_at_a_position_that_a_failover_has_freed(
     proxy: Proxy, copy_server: Callable[[str], Restore]
 ) -> None:
     url = f"{proxy.url}?failover=lossless"  # Only a handle that has seen the lost commits can then notice the loss.
-    with journal.open(url) as j:
+    with journal.open(url, create=True) as j:
         read_events(j, after=0)
         last_event = j.append("ann", {}, op_id="ann 1").position
         fail_over = copy_server("replica")
@@ -306,7 +306,7 @@ def test_consumers_do_not_wait_for_each_others_timeouts_in_an_outage(
     proxy: Proxy, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each of eight reads must reach the connection's queue, where its time limit runs, while the first one hangs."""
-    with journal.open(proxy.url, wait_timeout=1) as j:
+    with journal.open(proxy.url, create=True, wait_timeout=1) as j:
         queued = count_calls(monkeypatch, import_postgres("shared_reads").SharedReads, "read_with_reply")
 
         def read_cursor(number: int) -> None:

@@ -25,7 +25,7 @@ def test_timeouts_end_calls_during_an_outage(proxy: Proxy) -> None:
         assert stored == (["abandoned", "later"] if "abandoned" in repr(logger.lines) else ["later"])
 
     async def main() -> None:
-        async with journal.open_async(proxy.url, wait_timeout=3600, logger=logger) as j:
+        async with journal.open_async(proxy.url, create=True, wait_timeout=3600, logger=logger) as j:
             await j.append("other", 1, op_id="1")
             await call_during_an_outage(j)
 

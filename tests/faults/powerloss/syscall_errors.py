@@ -65,7 +65,7 @@ def serve(directory: Path, emit: Callable[..., None]) -> None:
     providers = Providers(lambda key: emit("called", key))
     for attempt in range(ATTEMPTS_MAX):
         try:
-            with journal.open(directory, tags=[BY_KIND], grace=0) as j:
+            with journal.open(directory, create=True, tags=[BY_KIND], grace=0) as j:
                 emit("opened")
                 service = Service(j, providers, emit, runs_first=False)
                 _attempt(emit, functools.partial(service.append, "first", kind="queryable"))

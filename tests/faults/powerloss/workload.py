@@ -100,7 +100,7 @@ class Service:
 
 def work(directory: Path, rng: random.Random, emit: Callable[..., None], *, runs_first: bool) -> None:
     providers = Providers(lambda key: emit("called", key))
-    with journal.open(directory, tags=[BY_KIND], grace=0) as j:
+    with journal.open(directory, create=True, tags=[BY_KIND], grace=0) as j:
         emit("opened")
         service = Service(j, providers, emit, runs_first=runs_first)
         for number in range(ROUND_COUNT):

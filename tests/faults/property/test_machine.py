@@ -764,7 +764,9 @@ class AsyncJournalMachine(JournalMachine):
     def open(self, **options: Any) -> Journal:
         if not hasattr(self, "facade"):
             self.facade = AsyncFacade()
-        opened: Journal = self.facade.open(self.path, logger=RecordingLogger(), clock=lambda: self.model.now, **options)
+        opened: Journal = self.facade.open(
+            self.path, create=True, logger=RecordingLogger(), clock=lambda: self.model.now, **options
+        )
         return opened
 
     def teardown(self) -> None:

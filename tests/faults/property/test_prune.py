@@ -54,7 +54,9 @@ class JournalPair:
         self.open()
 
     def open(self) -> None:
-        self.one, self.other = (journal.open(path, clock=lambda: self.now, grace=0) for path in self._paths)
+        self.one, self.other = (
+            journal.open(path, create=True, clock=lambda: self.now, grace=0) for path in self._paths
+        )
 
     def close(self) -> None:
         self.one.close()

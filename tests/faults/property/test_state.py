@@ -71,7 +71,7 @@ class Model:
         """Switch to a process, which keeps the cache from its last run."""
         self.stop()
         self.version = version
-        self.j: Any = journal.open(self.path, events=int, state=reducer(version, every))
+        self.j: Any = journal.open(self.path, create=True, events=int, state=reducer(version, every))
         self.is_open = True
         self.patch.setattr(state_cache, "STATES_BYTES_MAX", cache_bytes)
         self.j._handle.hooks.states = self.caches.setdefault((process, version), state_cache.StateCache())

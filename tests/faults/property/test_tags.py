@@ -112,7 +112,9 @@ class TagMachine(RuleBasedStateMachine):
         tags = [TAGS[release]] if release in TAGS else []
         if tags and not readonly:
             self.is_tag_declared = True
-        return journal.open(self.location, events=Event, tags=tags, readonly=readonly, logger=RecordingLogger())
+        return journal.open(
+            self.location, create=True, events=Event, tags=tags, readonly=readonly, logger=RecordingLogger()
+        )
 
     def handle(self, side: int) -> Journal:
         if side not in self.handles:

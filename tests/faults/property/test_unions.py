@@ -126,7 +126,7 @@ def test_added_type_does_not_take_named_events(
     assume(not shares_a_tag(declared) and (len(old) > 1 or old[0].label))
     path = tmp_path_factory.mktemp("journal")
     with imported(program_of(declared)) as program:
-        with journal.open(path, events=program.ALL_BUT_LAST) as j:
+        with journal.open(path, create=True, events=program.ALL_BUT_LAST) as j:
             j.append_across([(str(number), "1", event) for number, event in enumerate(program.EVENTS[:-1])])
         with journal.open(path, events=program.ALL) as j:
             for number, each in enumerate(old):

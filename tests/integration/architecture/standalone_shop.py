@@ -24,7 +24,7 @@ def next_week() -> int:
 def sell_and_forget() -> None:
     with Path("shop.log").open("w", encoding="utf-8") as file:
         log = structlog.wrap_logger(structlog.WriteLogger(file), [structlog.processors.JSONRenderer()])
-        with journal.open("shop.journal", logger=log) as j:
+        with journal.open("shop.journal", create=True, logger=log) as j:
             j.append("order-1", 1200, op_id="1")
             j.recover("payments", intents=payments)
             assert charged == ["order-1"]

@@ -116,7 +116,7 @@ def test_library_has_the_name_of_each_documented_log_event_and_span() -> None:
 
 
 def test_views_have_the_documented_columns(postgres_url: str) -> None:
-    journal.open(postgres_url).close()
+    journal.open(postgres_url, create=True).close()
     query = """
         SELECT table_name::text, array_agg(column_name::text ORDER BY ordinal_position)
         FROM information_schema.columns WHERE table_schema = current_schema() GROUP BY table_name

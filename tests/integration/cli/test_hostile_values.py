@@ -81,7 +81,7 @@ def site(j: Journal) -> Iterator[TestClient]:
 @with_each_name
 def test_commands_for_a_permanent_failure_and_its_stream_work(name: str) -> None:
     charge = Intent(name, partial(fail, DeclinedError), idempotent=False, permanent=DeclinedError)
-    with journal.open(LOCATION) as j:
+    with journal.open(LOCATION, create=True) as j:
         j.append(name, "placed", op_id="placed")
         for number in range(20):
             j.append(name, "viewed", op_id=f"{name}{number}")
@@ -107,7 +107,7 @@ def test_commands_for_a_blocked_stream_and_a_parked_event_work(name: str) -> Non
     def intents(event: Committed) -> list[Intent]:
         return [Intent(event.effect_key("mail"), partial(fail, TimeoutError), idempotent=False)]
 
-    with journal.open(LOCATION, grace=0) as j:
+    with journal.open(LOCATION, create=True, grace=0) as j:
         parked, *_ = (j.append(name, "placed", op_id=f"{name}{number}") for number in range(3))
         with j.consumer(name, intents=intents, start="beginning", concurrency=2, retry=Retry(initial=0.01)):
             wait_until(lambda: j.admin.status().uncertain == 1 and j.admin.consumers()[0].is_stuck)
@@ -122,7 +122,7 @@ def test_commands_for_a_blocked_stream_and_a_parked_event_work(name: str) -> Non
 
 @with_each_name
 def test_commands_that_repeat_lost_decisions_work(name: str) -> None:
-    with journal.open("live", logger=json_logger(Path("old.log"))) as j:
+    with journal.open("live", create=True, logger=json_logger(Path("old.log"))) as j:
         j.step(name, lambda: "secret")
         j.effect((name, 1), run=lambda: "secret")
         j.append(f"{name}!", "secret", op_id="1")
@@ -144,7 +144,7 @@ def test_commands_that_repeat_lost_decisions_work(name: str) -> None:
 
 
 def test_lost_erasure_gets_no_command_if_the_logs_could_mean_two_keys() -> None:
-    with journal.open("live", logger=json_logger(Path("old.log"))) as j:
+    with journal.open("live", create=True, logger=json_logger(Path("old.log"))) as j:
         j.step('["a",1]', lambda: "secret")
         j.step(("a", 1), lambda: "needed")
         j.store.backup(LOCATION)
@@ -160,7 +160,7 @@ def test_lost_erasure_gets_no_command_if_the_logs_could_mean_two_keys() -> None:
 
 @with_each_name
 def test_key_of_a_missing_effect_can_be_acknowledged_as_it_is_listed(name: str) -> None:
-    with journal.open("live", logger=json_logger(Path("old.log"))) as j:
+    with journal.open("live", create=True, logger=json_logger(Path("old.log"))) as j:
         j.store.backup(LOCATION)
         j.effect(name, run=lambda: "sent")
     with journal.open(LOCATION) as j:
@@ -173,7 +173,7 @@ def test_key_of_a_missing_effect_can_be_acknowledged_as_it_is_listed(name: str) 
 
 @with_each_name
 def test_options_that_errors_suggest_work(name: str) -> None:
-    with journal.open(LOCATION) as j:
+    with journal.open(LOCATION, create=True) as j:
         event = j.append("orders", "placed", op_id="placed")
         j.save_cursor(name, 0)
     compact = f"journal store compact {LOCATION} orders --through {event.position}"
@@ -189,7 +189,7 @@ def test_commands_on_the_pages_work(name: str) -> None:
         for number in range(11):
             tx.append(f"user-{number}", "notified")
 
-    with journal.open(LOCATION) as j, site(j) as client:
+    with journal.open(LOCATION, create=True) as j, site(j) as client:
         j.append(name, "placed", op_id=name)
         j.recover(0, intents=lambda event: [Execute(notify_all, name=name)] * (event.data == "placed"))
         j.schedule(name, "expired", op_id=f"{name}!", after=timedelta(days=1))
@@ -202,7 +202,7 @@ def test_commands_on_the_pages_work(name: str) -> None:
 
 @pytest.mark.parametrize("directory", ["-shop", "my\N{NO-BREAK SPACE}shop", "it's\n$(exit)"])
 def test_commands_work_for_a_hostile_directory(directory: str) -> None:
-    with journal.open(directory) as j:
+    with journal.open(directory, create=True) as j:
         j.append("orders", "placed", op_id="placed")
 
     (command,) = commands_in(run("show", f"./{directory}", "orders").stdout)
@@ -211,7 +211,7 @@ def test_commands_work_for_a_hostile_directory(directory: str) -> None:
 
 
 def test_command_works_if_the_terminal_only_has_ascii() -> None:
-    with journal.open(LOCATION) as j:
+    with journal.open(LOCATION, create=True) as j:
         j.append("orders", "placed", op_id=NAMES[-1])
     show = [sys.executable, "-m", "journal", "show", LOCATION, "orders"]
 
@@ -227,7 +227,7 @@ def test_huge_event_is_cut_short_unless_json_is_asked_for(field: str) -> None:
 
     huge = "x" * 1_000_000
     key = '["hooks",1,"hook-1","mail"]'
-    with journal.open(LOCATION, grace=0) as j, site(j) as client:
+    with journal.open(LOCATION, create=True, grace=0) as j, site(j) as client:
         for stream, op_id in (("hooks", "hook-1"), ("other", "hook-2")):
             j.append(stream, {field: huge}, op_id=op_id)
         j.schedule("hooks", {field: huge}, op_id="later", after=timedelta(days=1))

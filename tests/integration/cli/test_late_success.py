@@ -23,7 +23,7 @@ def test_late_success_is_reported_until_the_printed_command_records_it(new_journ
             j.admin.resolve("charge", outcome, expected_position=j.head(), actor="ann", reason="it hangs")
         return receipt
 
-    with journal.open(location, clock=clock, run_timeout=600) as j:
+    with journal.open(location, create=True, clock=clock, run_timeout=600) as j:
         with pytest.raises(journal.EffectFailedError):
             j.effect("charge", run=charge_slowly)
         with TestClient(create_app(j, authorize=lambda _: "ann"), base_url="http://localhost") as site:

@@ -95,7 +95,7 @@ def assert_intact(directory: Path, lines: list[str]) -> None:
 @pytest.mark.parametrize("shape", LOGGERS)
 def test_intact_log_passes_and_edited_log_fails(tmp_path: Path, shape: str) -> None:
     file = io.StringIO()
-    with journal.open(tmp_path / "journal", logger=LOGGERS[shape](file)) as j:
+    with journal.open(tmp_path / "journal", create=True, logger=LOGGERS[shape](file)) as j:
         fill(j)
     lines = lines_of(file)
     (second,) = (line for line in lines if "order-2" in line)
@@ -133,8 +133,8 @@ def test_any_text_passes_and_is_not_taken_for_a_line(
     logger = LOGGERS[shape](file)
     directory = tmp_path_factory.mktemp("texts")
     with (
-        journal.open(directory / "journal", logger=logger) as j,
-        journal.open(directory / "other", logger=logger) as other,
+        journal.open(directory / "journal", create=True, logger=logger) as j,
+        journal.open(directory / "other", create=True, logger=logger) as other,
     ):
         op_id, actor, error = (text.replace("<ID>", j.journal_id) for text in texts)
         for each in (j, other):
@@ -151,7 +151,7 @@ def test_traceback_is_not_taken_for_a_line(tmp_path: Path, shape: str) -> None:
     def intents(event: journal.Committed) -> list[journal.Intent]:
         raise OSError(event.data)
 
-    with journal.open(tmp_path / "journal", logger=LOGGERS[shape](file)) as j:
+    with journal.open(tmp_path / "journal", create=True, logger=LOGGERS[shape](file)) as j:
         j.append("orders", "\n".join(FORGED).replace("<ID>", j.journal_id), op_id="7")
         with j.consumer("fulfil", intents=intents, start="beginning"):
             wait_until(lambda: "OSError" in file.getvalue())
@@ -190,7 +190,7 @@ def with_bound_fields(file: io.StringIO, shape: str) -> Any:
 def test_bound_fields_affect_neither_the_audit_nor_a_restore(tmp_path: Path, shape: str) -> None:
     file = io.StringIO()
     sent: list[str] = []
-    with journal.open(tmp_path / "journal", logger=with_bound_fields(file, shape)) as j:
+    with journal.open(tmp_path / "journal", create=True, logger=with_bound_fields(file, shape)) as j:
         j.store.backup(tmp_path / "backup")
         fill(j)
         for _ in range(2):
@@ -215,7 +215,7 @@ KEY = ("mail", "ann@example.org")
 
 def lose_mail(directory: Path, shape: str) -> list[str]:
     file = io.StringIO()
-    with journal.open(directory / "journal", logger=LOGGERS[shape](file)) as j:
+    with journal.open(directory / "journal", create=True, logger=LOGGERS[shape](file)) as j:
         j.store.backup(directory / "backup")
         j.recover(0, intents=lambda _: [])  # Its line has no position.
         j.effect(KEY, run=lambda: "sent")
@@ -246,7 +246,7 @@ CONTROL_KEYS: list[Any] = [
 @pytest.mark.parametrize("shape", LOGGERS)
 def test_key_with_control_characters_survives_each_format(tmp_path: Path, shape: str) -> None:
     file = io.StringIO()
-    with journal.open(tmp_path / "journal", logger=LOGGERS[shape](file)) as j:
+    with journal.open(tmp_path / "journal", create=True, logger=LOGGERS[shape](file)) as j:
         j.store.backup(tmp_path / "backup")
         for key in CONTROL_KEYS:
             j.effect(key, run=lambda: "sent")

@@ -90,7 +90,7 @@ def rotate(logs: Path) -> None:
 
 def work_through_incidents(receipts: Receipts, logger: Any, day: int) -> None:
     """Let an operator resolve a mail that timed out, park one that was refused, and compact a stream."""
-    with journal.open(receipts.location, logger=logger) as j:
+    with journal.open(receipts.location, create=True, logger=logger) as j:
         visit = j.append(f"visits-{day}", "bob", op_id="visit")
         slow = j.append("orders", "slow", op_id=f"slow-{day}")
         gone = j.append("orders", "gone", op_id=f"gone-{day}")

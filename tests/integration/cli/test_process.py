@@ -71,7 +71,7 @@ COMMAND = "from journal.cli import main; main()"
 )
 def test_output_is_escaped_in_non_utf8_locales(tmp_path: Path, locale: dict[str, str]) -> None:
     key = "refund-ü-€-😀"
-    with journal.open(tmp_path / "journal") as j:
+    with journal.open(tmp_path / "journal", create=True) as j:
         j.run_effect(key, lambda: key)
     text = json.dumps(key)
     commands = (["show", text], ["effects"], ["log"], ["show", text, "--json"], ["--help"], ["show", r'"\u20ac"'])
@@ -94,7 +94,7 @@ def test_output_is_escaped_in_non_utf8_locales(tmp_path: Path, locale: dict[str,
 @pytest.mark.parametrize("locale", ["C", "C.UTF-8"])
 def test_arguments_are_utf8_in_the_default_locales(tmp_path: Path, locale: str) -> None:
     path = str(tmp_path / "journal")
-    with journal.open(path) as j, pytest.raises(journal.EffectUnresolvedError):
+    with journal.open(path, create=True) as j, pytest.raises(journal.EffectUnresolvedError):
         j.append("Käse", 1, op_id="1")
         j.effect("Brötchen", run=lambda: 1 / 0, reconcile=lambda: None)
     commands = (
@@ -125,7 +125,7 @@ def test_arguments_are_utf8_in_the_default_locales(tmp_path: Path, locale: str) 
 @pytest.mark.parametrize("closed", ["<&-", ">&-", "2>&-", "<&- >&- 2>&-"])
 @pytest.mark.parametrize("command", ["log", "effects --unfinished", "show charge"])
 def test_closed_standard_stream_does_not_change_the_status(tmp_path: Path, command: str, closed: str) -> None:
-    with journal.open(tmp_path / "journal") as j, pytest.raises(journal.EffectUnresolvedError):
+    with journal.open(tmp_path / "journal", create=True) as j, pytest.raises(journal.EffectUnresolvedError):
         j.effect("charge", run=lambda: 1 / 0, reconcile=lambda: None)
     name, *options = command.split()
     arguments = [sys.executable, "-c", COMMAND, name, str(tmp_path / "journal"), *options]
@@ -139,7 +139,7 @@ def test_closed_standard_stream_does_not_change_the_status(tmp_path: Path, comma
 
 @pytest.mark.parametrize("options", [["log"], ["log", "--json"], ["effects"]])
 def test_broken_pipe_exits_quietly(tmp_path: Path, options: list[str]) -> None:
-    with journal.open(tmp_path / "journal") as j:
+    with journal.open(tmp_path / "journal", create=True) as j:
         j.append("orders", 1, op_id="1")
         j.run_effect("mail", lambda: None)
     name, *rest = options
@@ -197,7 +197,7 @@ def test_bash_completes_command_names(tmp_path: Path) -> None:
 
 
 def test_commands_work_while_the_journal_is_open(tmp_path: Path) -> None:
-    with journal.open(tmp_path / "journal") as j:
+    with journal.open(tmp_path / "journal", create=True) as j:
         fill(j)
         j.step("ticket", lambda: 7)
         j.save_cursor("export", j.head())
@@ -248,7 +248,7 @@ def test_commands_work_while_the_journal_is_open(tmp_path: Path) -> None:
 
 
 def test_follow_prints_new_records_until_interrupted(tmp_path: Path) -> None:
-    with journal.open(tmp_path / "journal") as j:
+    with journal.open(tmp_path / "journal", create=True) as j:
         j.append("orders", 1, op_id="1")
         command = [sys.executable, "-m", "journal", "log", j.path, "--follow", "--json"]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as follower:
@@ -265,7 +265,7 @@ def test_follow_prints_new_records_until_interrupted(tmp_path: Path) -> None:
 
 def test_follow_exits_when_the_pipe_closes(tmp_path: Path) -> None:
     path = tmp_path / "journal"
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         fill(j)
     command = [sys.executable, "-m", "journal", "log", str(path), "--follow"]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as follower:
@@ -282,7 +282,7 @@ def test_follow_exits_when_the_pipe_closes(tmp_path: Path) -> None:
 
 def test_interrupted_log_exits_with_130(tmp_path: Path) -> None:
     path = tmp_path / "journal"
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         j.append_all("orders", [(str(number), number) for number in range(5_000)])  # Overfill the pipe.
     command = [sys.executable, "-m", "journal", "log", str(path)]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as printer:
@@ -297,10 +297,10 @@ def test_interrupted_log_exits_with_130(tmp_path: Path) -> None:
 def test_audit_matches_a_failed_reconcile_to_a_crashed_intent(tmp_path: Path) -> None:
     path, log = tmp_path / "journal", tmp_path / "log.jsonl"
     killed = (
-        "import journal, os, sys; j = journal.open(sys.argv[1]); "
+        "import journal, os, sys; j = journal.open(sys.argv[1], create=True); "
         "j.effect('mail-7', run=lambda: os._exit(0), reconcile=print)"
     )
-    with journal.open(path, logger=json_logger(log)) as j:
+    with journal.open(path, create=True, logger=json_logger(log)) as j:
         j.append("orders", 0, op_id="0")  # The log begins before the crash.
         subprocess.run([sys.executable, "-c", killed, path], check=True)
         with pytest.raises(EffectUnresolvedError):
@@ -314,7 +314,7 @@ def test_audit_matches_a_failed_reconcile_to_a_crashed_intent(tmp_path: Path) ->
 
 def test_audit_reads_from_a_pipe(tmp_path: Path) -> None:
     path, log = tmp_path / "journal", tmp_path / "log"
-    journal.open(path).close()  # Every line of the log is then about a record.
+    journal.open(path, create=True).close()  # Every line of the log is then about a record.
     with journal.open(path, logger=json_logger(log)) as j:
         fill(j)
     command = [sys.executable, "-m", "journal", "audit", "logs", str(path), "/dev/stdin"]

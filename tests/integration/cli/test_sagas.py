@@ -21,7 +21,7 @@ CANCELLATION = json.dumps(key("cancel-hotel"))
 
 @pytest.fixture
 def agency(tmp_path: Path) -> Iterator[Agency]:
-    agency = Agency(journal.open(tmp_path / "trips", grace=0, logger=json_logger(tmp_path / "old.log")))
+    agency = Agency(journal.open(tmp_path / "trips", create=True, grace=0, logger=json_logger(tmp_path / "old.log")))
     agency.order()
     yield agency
     agency.j.close()
@@ -32,7 +32,7 @@ def command(agency: Agency, *arguments: object) -> Result:
     path = agency.j.path
     agency.j.close()
     result = run(*arguments)
-    agency.j = journal.open(path, grace=0)
+    agency.j = journal.open(path, create=True, grace=0)
     return result
 
 

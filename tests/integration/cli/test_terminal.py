@@ -84,7 +84,7 @@ def terminal(monkeypatch: pytest.MonkeyPatch) -> Iterator[Terminal]:
 
 @pytest.fixture
 def path(tmp_path: Path) -> Path:
-    with journal.open(tmp_path / "journal") as j:
+    with journal.open(tmp_path / "journal", create=True) as j:
         j.append("orders", 1, op_id="1")
         line = {"event": "operation_committed", "position": 1, "journal_id": j.journal_id}
     (tmp_path / "log").write_text(json.dumps(line))
@@ -157,7 +157,7 @@ def time_out() -> None:
 
 @pytest.fixture
 def unsettled(path: Path) -> Path:
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         for key in ("charge", "mail"):
             with pytest.raises(journal.EffectUnresolvedError):
                 j.effect(key, run=time_out, reconcile=lambda: None)
@@ -193,7 +193,7 @@ def test_show_suggests_a_working_resolve_command(terminal: Terminal, unsettled: 
             standalone_mode=False,
         )
 
-    with journal.open(unsettled) as j:
+    with journal.open(unsettled, create=True) as j:
         record = j.get_effect("charge")
     assert "to record the outcome manually" in message
     assert rest == ""
@@ -212,7 +212,7 @@ def test_show_suggests_a_working_resolve_command(terminal: Terminal, unsettled: 
 def test_resolve_validates_before_prompting(
     terminal: Terminal, unsettled: Path, monkeypatch: pytest.MonkeyPatch, key_and_position: str, message: str
 ) -> None:
-    with journal.open(unsettled) as j:
+    with journal.open(unsettled, create=True) as j:
         j.run_effect("letter", lambda: "letter-1")
     monkeypatch.setattr("sys.stdin", terminal.open())
     monkeypatch.setattr("builtins.input", lambda _prompt="": "n")
@@ -231,7 +231,7 @@ def run():
     print("begun", flush=True)
     sys.stdin.read()
 
-with journal.open(sys.argv[1]) as j:
+with journal.open(sys.argv[1], create=True) as j:
     j.effect("charge", run=run, reconcile=lambda: None)
 """
 
@@ -278,7 +278,7 @@ def stuck(tmp_path: Path) -> Path:
     def mail() -> None:
         raise ConnectionError(LONG_TEXT)
 
-    with journal.open(tmp_path / "journal") as j:
+    with journal.open(tmp_path / "journal", create=True) as j:
         j.append(STREAM, {"guest": "山田"}, op_id=EVENT_ID)
         for _ in range(2):
             j.recover("confirm", intents=lambda _: [journal.Intent(("mail", "山田"), run=mail, idempotent=False)])
@@ -333,7 +333,7 @@ def test_reason_is_escaped_and_shortened_only_in_a_list_on_a_terminal(terminal: 
 
 
 def test_effects_prints_pages_only_on_a_terminal(terminal: Terminal, path: Path) -> None:
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         for number in range(100):
             j.effect(("it's mail", number), run=lambda: "ok")
 

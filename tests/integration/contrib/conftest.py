@@ -15,5 +15,5 @@ def clock() -> ManualClock:
 
 @pytest.fixture
 def j(tmp_path: Path, clock: ManualClock) -> Iterator[Journal]:
-    with journal.open(tmp_path / "journal", clock=clock) as j:
+    with journal.open(tmp_path / "journal", create=True, clock=clock) as j:
         yield j

@@ -62,7 +62,7 @@ class Project:
                 db.exec_driver_sql(statement)
 
     def create_journal(self, schema: str) -> None:
-        journal.open(postgres.with_schema(self.url, schema)).close()
+        journal.open(postgres.with_schema(self.url, schema), create=True).close()
 
     def create_library_tables(self) -> None:
         Vault(self.engine, [NEW_KEY]).install()

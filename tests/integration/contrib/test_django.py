@@ -19,7 +19,7 @@ from django.db import connection, transaction
 settings.configure(DATABASES={"default": json.loads(sys.argv[1])})
 django.setup()
 errors = []
-j = journal.open(sys.argv[2], on_error=errors.append)
+j = journal.open(sys.argv[2], create=True, on_error=errors.append)
 """
 TRANSACTIONS = """
 with contextlib.suppress(ValueError):
@@ -88,7 +88,7 @@ def run(program: str, database: object, location: str = ":memory:") -> str:
 def test_enqueued_event_is_stored_with_the_commit(postgres_server: str, postgres_url: str) -> None:
     run(TRANSACTIONS, postgres_database(postgres_server), postgres_url)
 
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         j.drain()
         assert [event.op_id for event in j.read("orders")] == ["committed", "crashed"]
 

@@ -39,7 +39,7 @@ class Crash(BaseException):
 def j(request: pytest.FixtureRequest, new_journal_location: Callable[[], Any], clock: ManualClock) -> Iterator[Journal]:
     with closing(AsyncFacade()) as facade:
         open_journal: Any = facade.open if request.param == "async" else journal.open
-        with closing(open_journal(new_journal_location(), clock=clock, grace=0)) as j:
+        with closing(open_journal(new_journal_location(), create=True, clock=clock, grace=0)) as j:
             yield j
 
 
@@ -192,7 +192,7 @@ def test_paid_order_waits_for_an_operator_if_its_retry_is_rejected(
     new_journal_location: Callable[[], str], clock: ManualClock, server: Server, charge: Charge
 ) -> None:
     server.script = ["close in the status", 400]
-    with journal.open(new_journal_location(), clock=clock) as j:
+    with journal.open(new_journal_location(), create=True, clock=clock) as j:
         j.append("orders", 1, op_id="a")
         recover = partial(j.recover, "orders", intents=partial(charge_and_ship, charge), start="beginning")
         assert recover().stopped
@@ -231,7 +231,7 @@ def test_refusal_after_a_crash_is_retried(tmp_path: Path, server: Server, charge
         raise Crash
 
     server.script += [200, 404, 200]
-    with journal.open(tmp_path / "journal") as j:
+    with journal.open(tmp_path / "journal", create=True) as j:
         j.append("orders", 1, op_id="a")
         with pytest.raises(Crash):
             j.recover(0, intents=partial(charge_and_ship, charge_and_crash))

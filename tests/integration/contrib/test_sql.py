@@ -215,7 +215,7 @@ def payer(path: Path, client: Any, database: Database, *, begins: bool = False) 
             afterwards()
             return result
 
-        with journal.open(path) as j:
+        with journal.open(path, create=True) as j:
             return j.run_effect(("pay", number), run, idempotent="forever")
 
     async def pay_async(number: int, then: Then, afterwards: Then = lambda: None) -> Any:
@@ -224,7 +224,7 @@ def payer(path: Path, client: Any, database: Database, *, begins: bool = False) 
             afterwards()
             return result
 
-        async with journal.open_async(path) as j:
+        async with journal.open_async(path, create=True) as j:
             return await j.run_effect(("pay", number), run, idempotent="forever")
 
     if inspect.iscoroutinefunction(client):
@@ -240,7 +240,7 @@ def path(tmp_path: Path) -> Path:
 @pytest.fixture
 def restored_path(path: Path, tmp_path: Path) -> Path:
     """Provide a restored copy of the empty journal at `path`, whose effects have the same idempotency keys."""
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         j.store.backup(tmp_path / "backup")
     journal.restore(tmp_path / "backup", tmp_path / "restored")
     with journal.open(tmp_path / "restored") as j:

@@ -96,7 +96,7 @@ def test_recover_stops_at_a_lost_charge_whose_customer_has_left(
         stopped = j.recover(0, intents=intents).stopped
         return stopped.reason if stopped else None
 
-    with journal.open(new_journal_location(), clock=clock) as j:
+    with journal.open(new_journal_location(), create=True, clock=clock) as j:
         j.append("orders", "placed", op_id="7")
         assert recover() == "failed"
         leave()

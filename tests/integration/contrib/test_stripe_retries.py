@@ -181,7 +181,7 @@ def order(
     new_journal_location: Callable[[], str], clock: ManualClock, server: StripeServer, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[Order]:
     monkeypatch.setattr(stripe, "max_network_retries", 0)
-    with journal.open(new_journal_location(), clock=clock) as j:
+    with journal.open(new_journal_location(), create=True, clock=clock) as j:
         yield place_order(j)
 
 

@@ -45,7 +45,7 @@ class Service:
         self.location, self.engine = location, engine
         self.vault = Vault(engine, [OLD_KEY])
         self.vault.install()
-        self.j = journal.open(location, events=Registered, grace=0, logger=logging.getLogger("service"))
+        self.j = journal.open(location, create=True, events=Registered, grace=0, logger=logging.getLogger("service"))
         self.sent: list[str] = []
 
     def seal(self, subject: str = "ann") -> Sealed:
@@ -283,7 +283,7 @@ def test_text_revealed_under_recover_is_masked(tmp_path: Path, caplog: pytest.Lo
     def mail() -> None:
         raise ValueError(f"no mailbox {vault.reveal(address)}")
 
-    with journal.open(tmp_path / "journal") as j:
+    with journal.open(tmp_path / "journal", create=True) as j:
         j.append("users", "ann", op_id="1")
         j.recover(0, intents=lambda event: [journal.Intent(event.effect_key("mail"), run=mail, idempotent="forever")])
 

@@ -32,7 +32,11 @@ def opened(url: str, is_async: bool, **options: Any) -> Iterator[Call]:
         return list(result) if method == "read" else result
 
     with asyncio.Runner() as runner:
-        j = runner.run(complete(journal.open_async(url, **options))) if is_async else journal.open(url, **options)
+        j = (
+            runner.run(complete(journal.open_async(url, create=True, **options)))
+            if is_async
+            else journal.open(url, create=True, **options)
+        )
         try:
             yield call
         finally:

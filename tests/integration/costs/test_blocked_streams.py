@@ -61,7 +61,7 @@ def test_restart_decodes_only_the_events_that_wait(tmp_path: Path) -> None:
         def __post_init__(self) -> None:
             decoded.append(self.number)
 
-    with journal.open(tmp_path / "journal", events=Sale, logger=RecordingLogger()) as j:
+    with journal.open(tmp_path / "journal", create=True, events=Sale, logger=RecordingLogger()) as j:
         events = [j.append(f"shop-{number % 10}", Sale(number), op_id=str(number)) for number in range(50)]
         webhooks = Webhooks(j, dead={"shop-0"})
         with webhooks.running():
@@ -81,7 +81,7 @@ def test_work_for_each_event_does_not_grow_with_the_waiting_ones(tmp_path: Path,
     def calls_per_event(count: int) -> tuple[float, float]:
         """Return the work while the events are deferred, and that of a restart which sends them."""
         dead = ["dead" if is_one_stream else f"dead-{number}" for number in range(count)]
-        with journal.open(tmp_path / str(count), logger=RecordingLogger()) as j:
+        with journal.open(tmp_path / str(count), create=True, logger=RecordingLogger()) as j:
             # The answers for the healthy streams keep the consumer from probing.
             events = j.append_across(
                 (stream, str(number), {}) for number in range(count) for stream in (dead[number], f"live-{number}")

@@ -109,7 +109,10 @@ def test_command_on_a_cached_stream_saves_the_round_trip_of_load(
 def test_command_that_keeps_creating_streams_stops_reading_them(
     postgres_url: str, counts: Counter[str], is_async: bool
 ) -> None:
-    with journal.open(postgres_url, state=COUNTER) as other, opened(postgres_url, is_async, state=COUNTER) as call:
+    with (
+        journal.open(postgres_url, create=True, state=COUNTER) as other,
+        opened(postgres_url, is_async, state=COUNTER) as call,
+    ):
         other.append_across([("old", "1", 1), ("older", "1", 1)])
 
         def trips_for(stream: str) -> int:
@@ -123,7 +126,7 @@ def test_command_that_keeps_creating_streams_stops_reading_them(
 
 
 def test_command_reads_first_once_its_stream_has_another_writer(postgres_url: str, counts: Counter[str]) -> None:
-    with journal.open(postgres_url, state=COUNTER) as j, journal.open(postgres_url) as other:
+    with journal.open(postgres_url, create=True, state=COUNTER) as j, journal.open(postgres_url, create=True) as other:
         j.execute(deposit, ["ann"], key="first")
         for key in "12":
             other.append("ann", 1, op_id=f"other {key}")
@@ -160,7 +163,10 @@ def test_request_on_an_uncached_stream_takes_two_round_trips(
 ) -> None:
     lengths = {"new": 0, "short": 2, "with snapshot": 6, "compacted": 2, "reset": 2}
     reducer = Reducer(initial=int, apply=COUNTER.apply, type=int, snapshot_every=4)
-    with journal.open(postgres_url, state=reducer) as other, opened(postgres_url, is_async, state=reducer) as call:
+    with (
+        journal.open(postgres_url, create=True, state=reducer) as other,
+        opened(postgres_url, is_async, state=reducer) as call,
+    ):
         other.append("reset", 1, op_id="old")
         other.store.reset("reset")
         for stream, length in lengths.items():
@@ -182,7 +188,10 @@ def test_request_on_an_uncached_stream_takes_two_round_trips(
 def test_load_takes_one_round_trip_once_it_has_met_another_writer(
     postgres_url: str, counts: Counter[str], is_async: bool
 ) -> None:
-    with journal.open(postgres_url, state=COUNTER) as other, opened(postgres_url, is_async, state=COUNTER) as call:
+    with (
+        journal.open(postgres_url, create=True, state=COUNTER) as other,
+        opened(postgres_url, is_async, state=COUNTER) as call,
+    ):
         for sequence, trips in enumerate([1, 2, 1, 1], 1):
             other.append("account", 1, op_id=str(sequence))
             counts.clear()
@@ -192,7 +201,10 @@ def test_load_takes_one_round_trip_once_it_has_met_another_writer(
 
 def test_append_on_an_outdated_state_uses_the_current_one(postgres_url: str) -> None:
     stock = Reducer(initial=int, apply=lambda left, change: range(100).index(left + change), type=int)
-    with journal.open(postgres_url, state=stock) as j, journal.open(postgres_url, state=stock) as other:
+    with (
+        journal.open(postgres_url, create=True, state=stock) as j,
+        journal.open(postgres_url, create=True, state=stock) as other,
+    ):
         for stream in ("refilled", "sold", "reset"):
             j.append(stream, 1, op_id="1")
         other.append("refilled", 9, op_id="2")
@@ -212,7 +224,10 @@ def test_concurrent_appends_on_an_outdated_state_keep_their_order(postgres_url: 
     text = Reducer(initial=str, apply=lambda text, letter: text + letter, type=str)
 
     async def write() -> Any:
-        async with journal.open_async(postgres_url, state=text) as j, journal.open_async(postgres_url) as other:
+        async with (
+            journal.open_async(postgres_url, create=True, state=text) as j,
+            journal.open_async(postgres_url, create=True) as other,
+        ):
             await j.append("word", "a", op_id="a")
             await other.append("word", "b", op_id="b")
             await asyncio.gather(*[j.append("word", letter, op_id=letter) for letter in "cde"])
@@ -223,7 +238,10 @@ def test_concurrent_appends_on_an_outdated_state_keep_their_order(postgres_url: 
 
 def test_saved_round_trips_do_not_hide_the_writes_of_another_handle(postgres_url: str) -> None:
     withdrawals = Reducer(initial=lambda: 2, apply=lambda left, amount: range(left)[-amount], type=int)
-    with journal.open(postgres_url, state=withdrawals) as j, journal.open(postgres_url, state=withdrawals) as other:
+    with (
+        journal.open(postgres_url, create=True, state=withdrawals) as j,
+        journal.open(postgres_url, create=True, state=withdrawals) as other,
+    ):
         j.append("account", 1, op_id="1")
         other.append("account", 1, op_id="2")
 
@@ -302,7 +320,7 @@ def test_round_trips_of_a_read_models_backlog(postgres_url: str, tmp_path: Path,
         trips.append(counts["trips"])
 
     table = sql.ReadModel("table", lambda: sqlite3.connect(tmp_path / "view.db"), apply, reset=["SELECT 1"])
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         for first in range(0, 5000, 100):
             j.append_all("s", [(str(first + number), 1) for number in range(100)])
         with table.running(j):
@@ -312,7 +330,7 @@ def test_round_trips_of_a_read_models_backlog(postgres_url: str, tmp_path: Path,
 
 
 def test_slow_reader_fetches_small_pages_when_it_needs_them(postgres_url: str, counts: Counter[str]) -> None:
-    with mock.patch("journal._log.pacing._FRESH_SECONDS", 0), journal.open(postgres_url) as j:
+    with mock.patch("journal._log.pacing._FRESH_SECONDS", 0), journal.open(postgres_url, create=True) as j:
         events = j.read("s")
         j.append_all("s", [(str(number), 1) for number in range(600)])
         counts.clear()
@@ -327,7 +345,7 @@ def compact_streams(j: journal.Journal, names: list[str]) -> None:
 
 def test_request_reads_no_more_after_a_long_history(postgres_url: str, counts: Counter[str]) -> None:
     received = []
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         for numbers in (range(20), range(20, 200)):
             compact_streams(j, list(map(str, numbers)))
             cursor = j.head()
@@ -347,7 +365,7 @@ def test_backlog_costs_a_consumer_two_round_trips_for_each_event(postgres_url: s
     def intents(event: Committed) -> list[Intent]:
         return [Intent("last", lambda: trips.put(counts["trips"]))] if event.sequence == events else receipt(event)
 
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         j.append_all("orders", [(str(number), number) for number in range(events)])
         counts.clear()
         BackgroundCall(lambda: run_consumer(j, "receipts", intents=intents, start="beginning"))
@@ -372,7 +390,7 @@ def test_event_costs_a_live_consumer_three_round_trips(
         yield from ()
 
     with (
-        journal.open(postgres_url) as j,
+        journal.open(postgres_url, create=True) as j,
         mock.patch.object(j._ctx, "wait", append_instead_of_waiting),
     ):
         with pytest.raises(SystemExit):
@@ -390,7 +408,9 @@ def test_concurrent_appends_apply_each_event_only_to_the_state_before_it(postgre
         return text + letter
 
     async def write() -> None:
-        async with journal.open_async(postgres_url, state=Reducer(initial=str, apply=apply, type=str)) as j:
+        async with journal.open_async(
+            postgres_url, create=True, state=Reducer(initial=str, apply=apply, type=str)
+        ) as j:
             await j.append("word", "a", op_id="a")
             await asyncio.gather(*[j.append("word", letter, op_id=letter) for letter in "bcd"])
 
@@ -406,7 +426,7 @@ def test_opening_with_60_unchanged_types_takes_one_more_round_trip(postgres_url:
 
     def cost(**options: Any) -> Counter[str]:
         counts.clear()
-        journal.open(postgres_url, events=events, **options).close()
+        journal.open(postgres_url, create=True, events=events, **options).close()
         return counts.copy()
 
     assert cost()["commits"] == 2  # for the types, and for the secret of the logs
@@ -415,7 +435,7 @@ def test_opening_with_60_unchanged_types_takes_one_more_round_trip(postgres_url:
 
 
 def test_erasure_reads_the_tables_of_an_event_together(postgres_url: str, counts: Counter[str]) -> None:
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         events = [j.append("ann", number, op_id=str(number)) for number in range(20)]
         counts.clear()
 

@@ -34,5 +34,5 @@ def test_thousand_followers_share_one_poll(postgres_url: str) -> None:
             assert await asyncio.gather(*followers[:101]) == [event] * 101
         assert await asyncio.gather(*followers[101:]) == [None] * 899
 
-    with journal.open(postgres_url) as other:
+    with journal.open(postgres_url, create=True) as other:
         asyncio.run(main())

@@ -12,7 +12,7 @@ def receipt(event: Committed) -> list[Intent]:
 
 
 def calls_of_idle_recovery(path: Path, effects: int) -> int:
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         j.append_all("orders", [(str(number), number) for number in range(effects)])
         cursor = j.recover(0, intents=receipt)
         assert cursor.ran == effects

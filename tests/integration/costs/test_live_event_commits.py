@@ -25,7 +25,7 @@ def test_recover_takes_two_commits(tmp_path: Path, is_async: bool, concurrency: 
 
 
 def test_consumer_takes_two_commits(tmp_path: Path) -> None:
-    with journal.open(tmp_path / "journal") as j:
+    with journal.open(tmp_path / "journal", create=True) as j:
         before = j.store.stats().commits
         with j.consumer("receipts", intents=receipt):
             for number in range(20):

@@ -62,7 +62,7 @@ def test_long_round_stays_flat_and_logs_each_outcome_once(
             logged.append(line.values["ran"])
 
     log = RecordingLogger(count)
-    with journal.open(location, logger=log) as j:
+    with journal.open(location, create=True, logger=log) as j:
         with j.consumer("sender", intents=intents, concurrency=WORKERS, ordered_by=lambda event: event.position // 2):
             for batch in range(batches):
                 op_ids = [*map(str, range(BATCH_EVENTS - 1)), "last"]

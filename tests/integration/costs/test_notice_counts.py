@@ -19,7 +19,7 @@ def test_announced_request_takes_few_round_trips_and_does_not_speed_up_the_polls
 ) -> None:
     op_ids = map(str, itertools.count())
     with (
-        journal.open(postgres_url) as web,
+        journal.open(postgres_url, create=True) as web,
         journal.open(postgres_url) as worker,
         worker.consumer("mail", intents=receipt, concurrency=concurrency, stream=stream),
     ):

@@ -27,7 +27,7 @@ def test_round_finds_its_orphan_in_the_shorter_of_the_log_and_the_failures(
         listed.extend(rows)
         return rows
 
-    with journal.open(tmp_path if store == "lmdb" else request.getfixturevalue("postgres_url")) as j:
+    with journal.open(tmp_path if store == "lmdb" else request.getfixturevalue("postgres_url"), create=True) as j:
         j.append_all("cards", [(str(number), {}) for number in range(100)])
         j.recover("cards", intents=declined, stream="cards")
         j.append("mail", {}, op_id="ann")

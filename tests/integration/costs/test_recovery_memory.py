@@ -13,7 +13,7 @@ def intents(committed: journal.Committed) -> list[journal.Intent]:
 
 
 def peak_bytes(path: Path, operations: int) -> int:
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         j.append_all("orders", [(str(number), "x" * 10_000) for number in range(operations)])
         tracemalloc.start()
         try:

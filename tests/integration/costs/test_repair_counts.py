@@ -28,7 +28,7 @@ def test_cost_of_each_event_does_not_grow_with_the_group(
     def bytes_per_event(count: int) -> list[float]:
         url = new_postgres_url()
         costs = []
-        with journal.open(url) as j:
+        with journal.open(url, create=True) as j:
             payouts = Payouts(j)
             for number in range(count):
                 payouts.closed.add(payouts.sell(f"seller-{number:02}").op_id)
@@ -55,7 +55,7 @@ def test_consumer_does_not_read_newer_actions_again_for_each_resend(
 
     original = cursor_actions.read_actions
     counts: list[int] = []
-    with journal.open(tmp_path) as j:
+    with journal.open(tmp_path, create=True) as j:
         tenants = Tenants(j)
         tenants.fail("ann")
         tenants.append(*(f"ann-{number}" for number in range(400)))

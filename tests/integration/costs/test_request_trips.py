@@ -47,7 +47,7 @@ def test_lone_request_takes_few_round_trips(
     rows: list[Committed] = []
     trips = []
     with (
-        journal.open(postgres_url, state=TOTAL) as j,
+        journal.open(postgres_url, create=True, state=TOTAL) as j,
         journal.open(postgres_url, state=TOTAL) as other,
         j.consumer("receipts", intents=receipt, concurrency=concurrency),
         j.projection("orders", apply=rows.extend, checkpoint=lambda: rows[-1].position if rows else 0),
@@ -73,7 +73,7 @@ def test_looking_for_enqueued_events_adds_no_round_trip_to_a_command_step(
         j.recover(event.position - 1, intents=lambda _: steps, stream="orders")
         return counts["trips"]
 
-    with journal.open(postgres_url, state=TOTAL) as j:
+    with journal.open(postgres_url, create=True, state=TOTAL) as j:
         count_trips(10)  # The command learns that its streams are new.
 
         assert count_trips(20) - count_trips(15) == 5 * 2  # One reads how it has ended, and one commits.

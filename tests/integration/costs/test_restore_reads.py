@@ -52,7 +52,7 @@ def test_only_a_restored_journal_reads_the_rows_of_restores(
         ]
 
     clock = ManualClock()
-    with journal.open(tmp_path / "original", clock=clock) as j:
+    with journal.open(tmp_path / "original", create=True, clock=clock) as j:
         j.store.backup(tmp_path / "copy")
 
     with journal.open(tmp_path / ("copy" if is_restored else "original"), events=Placed, clock=clock) as j:

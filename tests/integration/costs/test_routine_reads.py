@@ -26,7 +26,7 @@ def test_idle_recover_and_status_do_not_grow_with_the_actions(
         function()
         return counts["received_bytes"]
 
-    with journal.open(postgres_url) as j, opened(postgres_url, is_async) as call:
+    with journal.open(postgres_url, create=True) as j, opened(postgres_url, is_async) as call:
         payouts = Payouts(j)
         admin = j.admin
         payouts.recover()
@@ -43,7 +43,7 @@ def test_idle_recover_and_status_do_not_grow_with_the_actions(
 
 
 def test_held_queue_reads_the_refused_retries_before_it_once(postgres_url: str, counts: Counter[str]) -> None:
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         payouts = Payouts(j)
         refused = list(map(payouts.refuse, "abc"))
         payouts.fail_retries("yan", "zoe")
@@ -65,7 +65,7 @@ def declined(event: Committed) -> list[Intent]:
 
 
 def test_new_events_and_dismissals_do_not_list_all_refusals(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    with journal.open(tmp_path, logger=RecordingLogger()) as j:
+    with journal.open(tmp_path, create=True, logger=RecordingLogger()) as j:
         first = j.append("cards", {}, op_id="first")
         j.append_all("cards", [(str(number), {}) for number in range(1_700)])
         j.recover("cards", intents=declined)

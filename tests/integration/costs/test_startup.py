@@ -24,7 +24,7 @@ def test_import_loads_neither_the_async_api_nor_rich() -> None:
 
 
 def test_command_loads_no_other_command(tmp_path: Path) -> None:
-    journal.open(tmp_path).close()
+    journal.open(tmp_path, create=True).close()
 
     modules = modules_after("from journal.cli import main; main()", "store", "verify", tmp_path)
 

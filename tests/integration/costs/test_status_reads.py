@@ -50,7 +50,7 @@ def measure(monkeypatch: pytest.MonkeyPatch) -> Measure:
 
     def measure(location: Path) -> dict[str, int]:
         found = {"command": work_of(lambda: run("status", location).exit_code in (0, 1))}
-        with journal.open(location) as j, mounted(j) as client:
+        with journal.open(location, create=True) as j, mounted(j) as client:
             j.admin.status()  # A service keeps its handle, and so reads each action only once.
             registry = CollectorRegistry()
             registry.register(JournalCollector(j))
@@ -64,7 +64,7 @@ def measure(monkeypatch: pytest.MonkeyPatch) -> Measure:
 
 def fail_streams(location: Path, numbers: range, kind: str) -> None:
     """Let further streams fail, so that `numbers.stop` are blocked."""
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         tenants = Tenants(j)
         names = [f"t{number}" for number in range(numbers.stop)]
         error = TimeoutError("no answer") if kind == "in doubt" else journal.NotPerformed("down")
@@ -77,7 +77,9 @@ def fail_streams(location: Path, numbers: range, kind: str) -> None:
 
 @pytest.mark.parametrize("kind", ["not performed", "in doubt", "intents"])
 def test_reports_read_a_bounded_part_of_the_failing_streams(tmp_path: Path, measure: Measure, kind: str) -> None:
-    with journal.open(tmp_path) as j:  # A status searches the last 1,024 records, so the log must have as many.
+    with journal.open(
+        tmp_path, create=True
+    ) as j:  # A status searches the last 1,024 records, so the log must have as many.
         j.append_all("old", [(str(number), {}) for number in range(1_024)])
         j.recover("hooks", intents=lambda _: [])
     work = []
@@ -93,7 +95,7 @@ def test_reports_read_a_bounded_part_of_the_failing_streams(tmp_path: Path, meas
 
 def test_reports_read_neither_the_events_behind_a_stream_nor_their_dismissals(tmp_path: Path, measure: Measure) -> None:
     count = 3_000
-    with journal.open(tmp_path) as j:
+    with journal.open(tmp_path, create=True) as j:
         tenants = Tenants(j)
         tenants.fail("ann")
         j.append_all("ann", [(f"ann-{number}", {}) for number in range(count)])
@@ -121,7 +123,7 @@ def lose_mails(location: Path, count: int) -> None:
         send = Stub(errors.get(event.data))
         return [journal.Intent(event.effect_key("mail"), send, idempotent=False, on_uncertain="continue")]
 
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         j.append("gone", "blocked", op_id="order")
         fates = ["lost", "sent"] * count
         last = j.append_all("orders", [(f"{count}-{number}", fate) for number, fate in enumerate(fates)])[-1]

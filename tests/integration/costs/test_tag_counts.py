@@ -39,7 +39,7 @@ def test_read_of_ten_events_takes_one_round_trip_and_fetches_no_others(
 
 
 def test_append_takes_one_round_trip_and_a_command_two(postgres_url: str, counts: Counter[str]) -> None:
-    with journal.open(postgres_url, events=Enrolled, tags=[by_course]) as j:
+    with journal.open(postgres_url, create=True, events=Enrolled, tags=[by_course]) as j:
         j.execute(enrol, "art", key="first")
         counts.clear()
 
@@ -50,7 +50,7 @@ def test_append_takes_one_round_trip_and_a_command_two(postgres_url: str, counts
 
 
 def test_writer_without_a_tag_pays_only_for_its_first_append(postgres_url: str, counts: Counter[str]) -> None:
-    with journal.open(postgres_url, events=Enrolled, tags=[by_course]) as j:
+    with journal.open(postgres_url, create=True, events=Enrolled, tags=[by_course]) as j:
         list(j.read(by_course("art")))
     with journal.open(postgres_url, events=Enrolled) as j:
         j.append("enrolments", Enrolled("art"), op_id="first")

@@ -21,7 +21,7 @@ def test_burst_of_timers_on_uncached_streams_shares_its_round_trips(
     postgres_url: str, counts: Counter[str], has_events: bool
 ) -> None:
     deposits = {account: amount for amount, account in enumerate(ACCOUNTS)} if has_events else {}
-    with journal.open(postgres_url, state=TOTAL) as j:
+    with journal.open(postgres_url, create=True, state=TOTAL) as j:
         j.append_across((account, "deposit", amount) for account, amount in deposits.items())
         j.execute(schedule_bonuses, key="bonuses")
 

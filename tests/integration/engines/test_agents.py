@@ -38,7 +38,7 @@ def reply(messages):
 
 model = Mock()
 model.bind_tools().invoke = reply
-with journal.open("support.journal") as j, SqliteSaver.from_conn_string("graph.db") as saver:
+with journal.open("support.journal", create=True) as j, SqliteSaver.from_conn_string("graph.db") as saver:
     print(chat(build_graph(j, model, saver), "chat-1", "message-1", "Refund order 7."))
 """
 

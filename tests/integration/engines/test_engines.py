@@ -50,7 +50,7 @@ CONSUME_INVOICES = """
 import journal
 from invoices import invoices
 
-with journal.open("shop.journal") as j:
+with journal.open("shop.journal", create=True) as j:
     with j.consumer("invoices", intents=invoices, start="beginning", concurrency=4) as done:
         done.result()
 """
@@ -81,7 +81,7 @@ def succeeds(*command: str) -> bool:
 @pytest.fixture(autouse=True)
 def j(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[journal.Journal]:
     monkeypatch.setenv("SHOP_JOURNAL", "shop.journal")
-    with listings("integrations/engines.md", tmp_path), journal.open("shop.journal") as opened:
+    with listings("integrations/engines.md", tmp_path), journal.open("shop.journal", create=True) as opened:
         yield opened
 
 
@@ -137,7 +137,7 @@ def test_celery_charges_once_after_a_kill(
     command: list[str], new_journal_location: Callable[[], str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     location = new_journal_location()
-    journal.open(location).close()
+    journal.open(location, create=True).close()
     monkeypatch.setenv("SHOP_JOURNAL", location)
     die_after_first_delivery("providers.py")
 

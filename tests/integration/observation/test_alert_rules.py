@@ -84,7 +84,7 @@ def clock() -> ManualClock:
 
 @pytest.fixture
 def j(new_journal_location: Any, clock: ManualClock) -> Iterator[Journal]:
-    with journal.open(new_journal_location(), clock=clock) as j:
+    with journal.open(new_journal_location(), create=True, clock=clock) as j:
         yield j
 
 
@@ -229,7 +229,7 @@ def test_outage_of_one_provider_pages_until_it_is_back(
     new_journal_location: Any, clock: ManualClock, tmp_path: Path
 ) -> None:
     log = RecordingLogger()
-    with journal.open(new_journal_location(), clock=clock, logger=log) as j:
+    with journal.open(new_journal_location(), create=True, clock=clock, logger=log) as j:
         prometheus = Prometheus(j, clock, tmp_path)
         airline = Airline(j, log, consumer=CONSUMER)
         with airline.consumer():

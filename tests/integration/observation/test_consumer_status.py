@@ -33,7 +33,7 @@ def location(request: pytest.FixtureRequest, tmp_path: Path) -> Any:
 
 @pytest.fixture
 def j(location: Any) -> Iterator[Journal]:
-    with journal.open(location) as opened:
+    with journal.open(location, create=True) as opened:
         yield opened
 
 
@@ -63,7 +63,7 @@ def paste_first_command(output: str, answers: str = "") -> str:
 
 
 def test_own_cursor_held_for_a_week_is_stuck_until_it_is_moved(tmp_path: Path) -> None:
-    with journal.open(tmp_path, clock=lambda: time.time_ns() - WEEK_SECONDS * 10**9) as j:
+    with journal.open(tmp_path, create=True, clock=lambda: time.time_ns() - WEEK_SECONDS * 10**9) as j:
         j.append("orders", {}, op_id=HOSTILE)
         j.save_cursor("receipts", j.recover(0, intents=bouncing_mail))
         assert not only_cursor(j).is_stuck
@@ -97,7 +97,7 @@ def test_status_prints_the_command_that_moves_an_own_cursor_past_its_event(tmp_p
             journal.Intent(event.effect_key("ship"), lambda: shipped.append(event.op_id), idempotent="forever"),
         ]
 
-    with journal.open(tmp_path, clock=lambda: time.time_ns() - WEEK_SECONDS * 10**9) as j:
+    with journal.open(tmp_path, create=True, clock=lambda: time.time_ns() - WEEK_SECONDS * 10**9) as j:
         j.append_all("orders", [("bad", {}), ("good", {})])
         j.save_cursor("orders", j.recover(0, intents=intents))
     assert "journal cursor --to 1" in run("park", tmp_path, "orders", "1", "--reason", "blocked").output
@@ -133,7 +133,7 @@ def test_printed_command_resolves_the_uncertain_effect_of_a_consumer(tmp_path: P
         "intents": lambda _: [Intent(key, run=lambda: 1 / 0, reconcile=not_found)],
         "retry": Retry(initial=0.01, maximum=0.05),
     }
-    with journal.open(tmp_path / "the shop's") as j:
+    with journal.open(tmp_path / "the shop's", create=True) as j:
         j.append("orders", {}, op_id=HOSTILE)
         j.save_cursor(HOSTILE, 0)
         call = BackgroundCall(lambda: run_consumer(j, HOSTILE, **options))
@@ -144,7 +144,7 @@ def test_printed_command_resolves_the_uncertain_effect_of_a_consumer(tmp_path: P
     assert all(line.isprintable() for line in output.splitlines())
     paste_first_command(output, "yes\nin the log\n7\n")
 
-    with journal.open(j.path) as j:
+    with journal.open(j.path, create=True) as j:
         assert (only_cursor(j).reason, only_cursor(j).is_stuck) == ("resolved", False)
         call = BackgroundCall(lambda: run_consumer(j, HOSTILE, **options))
         wait_until(lambda: only_cursor(j).lag_seconds == 0)
@@ -154,7 +154,7 @@ def test_printed_command_resolves_the_uncertain_effect_of_a_consumer(tmp_path: P
 def test_killed_consumer_lags_once_its_own_stream_has_an_event(j: Journal, location: Any) -> None:
     code = """
 import journal, sys
-with journal.open(sys.argv[1]).consumer("receipts", intents=lambda _: [], stream="orders") as done:
+with journal.open(sys.argv[1], create=True).consumer("receipts", intents=lambda _: [], stream="orders") as done:
     done.result()
 """
     with subprocess.Popen([sys.executable, "-c", code, location]) as process:
@@ -179,7 +179,7 @@ def test_cursor_before_a_compacted_event_is_stuck(j: Journal) -> None:
 
 
 def test_cursor_before_a_corrupt_event_is_stuck(tmp_path: Path) -> None:
-    with journal.open(tmp_path) as j:
+    with journal.open(tmp_path, create=True) as j:
         j.save_cursor("receipts", 0)
         j.append_all("orders", [("1", "to be damaged"), ("2", "intact")])
     flip(tmp_path, b"to be damaged", 0)
@@ -188,7 +188,7 @@ def test_cursor_before_a_corrupt_event_is_stuck(tmp_path: Path) -> None:
 
 
 def test_cursor_before_a_restore_has_the_first_event_after_it(tmp_path: Path) -> None:
-    with journal.open(tmp_path / "original") as j:
+    with journal.open(tmp_path / "original", create=True) as j:
         j.save_cursor("receipts", j.append("orders", {}, op_id="handled").position)
         j.store.backup(tmp_path / "backup")
         j.append("orders", {}, op_id="lost")
@@ -200,12 +200,12 @@ def test_cursor_before_a_restore_has_the_first_event_after_it(tmp_path: Path) ->
 
 
 def test_status_names_what_each_consumer_needs_after_a_restore(tmp_path: Path, location: Any) -> None:
-    with journal.open(tmp_path / "original") as j:
+    with journal.open(tmp_path / "original", create=True) as j:
         j.append("orders", {}, op_id="kept")
         j.store.backup(tmp_path / "backup")
         lost = j.append("orders", {}, op_id="lost")
     journal.restore(tmp_path / "backup", location)
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         consumer = BackgroundCall(lambda: run_consumer(j, "receipts", intents=bouncing_mail, start="beginning"))
         read_model = BackgroundCall(lambda: run_projection(j, "sales", apply=print, checkpoint=lambda: lost.position))
         wait_until(lambda: [cursor.reason for cursor in j.admin.status().cursors] == ["restored", "error"])

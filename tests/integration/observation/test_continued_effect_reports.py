@@ -51,7 +51,7 @@ def paste(output: str, location: Any, containing: str) -> None:
 
 def test_thirty_timeouts_and_a_success_are_a_warning_that_the_printed_command_ends(location: Any) -> None:
     warning = "No action required: 30 uncertain effects."
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         send_mails(j, ["lost"] * 30 + ["sent"])
         assert (metrics(j)["journal_needs_operator"], metrics(j)["journal_effects_to_check"]) == (0, 30)
         assert f'class="headline uncertain">{warning}' in overview(j)
@@ -65,7 +65,7 @@ def test_thirty_timeouts_and_a_success_are_a_warning_that_the_printed_command_en
 
 
 def test_command_for_harmless_mails_leaves_a_blocking_one_with_the_same_error(location: Any) -> None:
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         send_mails(j, ["lost"])
         send_mails(j, ["lost"], on_uncertain="stop")
 
@@ -76,7 +76,7 @@ def test_command_for_harmless_mails_leaves_a_blocking_one_with_the_same_error(lo
 
 def test_losing_all_of_a_rare_kind_needs_an_operator(location: Any) -> None:
     alarm = "Action required: 'mail' failed ten times in a row."
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         for number in range(30):
             send_mails(j, ["lost"])
             j.append_all(f"views-{number}", [(str(view), 0) for view in range(1_000 if number == 29 else 150)])
@@ -94,7 +94,7 @@ def test_losing_all_of_a_rare_kind_needs_an_operator(location: Any) -> None:
 
 
 def test_continued_effects_do_not_crowd_out_an_uncertain_charge(tmp_path: Path) -> None:
-    with journal.open(tmp_path) as j:
+    with journal.open(tmp_path, create=True) as j:
         send_mails(j, ["lost"] * 60 + ["sent"])
         event = j.append("shop", "placed", op_id="place")
         charge = Intent(event.effect_key("charge"), Stub(ConnectionResetError("by the bank")), idempotent=False)
@@ -113,7 +113,7 @@ def test_continued_effects_do_not_crowd_out_an_uncertain_charge(tmp_path: Path) 
 
 def test_continued_effects_do_not_take_the_headline_from_a_stuck_consumer(location: Any) -> None:
     charge = Intent("charge", Stub(NotPerformed("503")), idempotent=False)
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         send_mails(j, ["lost"] * 6)
         j.append("shop", "placed", op_id="order")
         once = Retry(stuck_after=1)
@@ -124,7 +124,7 @@ def test_continued_effects_do_not_take_the_headline_from_a_stuck_consumer(locati
 
 
 def test_mail_without_the_reason_needs_an_operator_until_the_upgrade_guides_command(location: Any) -> None:
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         send_mails(j, ["lost"], on_uncertain="stop")  # A release candidate stored the same with "continue".
         send_mails(j, ["sent"])
         (mail,) = j.admin.attention()
@@ -137,7 +137,7 @@ def test_mail_without_the_reason_needs_an_operator_until_the_upgrade_guides_comm
 
 def test_reason_is_in_the_log_that_the_audit_compares(location: Any, tmp_path: Path) -> None:
     log = tmp_path / "service.log"
-    with journal.open(location, logger=json_logger(log)) as j:
+    with journal.open(location, create=True, logger=json_logger(log)) as j:
         send_mails(j, ["lost"])
     assert run("audit", "logs", location, log, "--complete").exit_code == 0
 
@@ -148,7 +148,7 @@ def test_reason_is_in_the_log_that_the_audit_compares(location: Any, tmp_path: P
 
 @pytest.mark.postgres
 def test_view_has_the_reason(postgres_url: str) -> None:
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         send_mails(j, ["lost"])
 
     assert sql(postgres_url, "SELECT phase, via, reason FROM effects") == [("uncertain", "reconcile", "continued")]
@@ -161,7 +161,7 @@ def test_view_has_the_reason(postgres_url: str) -> None:
 def test_effect_needs_an_operator_after_a_restore_only_if_its_record_was_lost(
     tmp_path: Path, fate: str, is_in_backup: bool, reason: str
 ) -> None:
-    with journal.open(tmp_path / "live", logger=json_logger(tmp_path / "old.log")) as j:
+    with journal.open(tmp_path / "live", create=True, logger=json_logger(tmp_path / "old.log")) as j:
         j.append("customers", fate, op_id="place")
         if is_in_backup:
             send_mails(j, [])

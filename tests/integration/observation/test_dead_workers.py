@@ -24,7 +24,7 @@ KILLED_DURING_A_PAYOUT = """
 import os, sys, time
 import journal
 
-j = journal.open(sys.argv[1], clock=lambda: time.time_ns() - int(sys.argv[2]) * 60 * 10**9)
+j = journal.open(sys.argv[1], create=True, clock=lambda: time.time_ns() - int(sys.argv[2]) * 60 * 10**9)
 j.append("ann", "withdrawn", op_id="withdraw")
 pay = journal.Intent("pay", lambda: os._exit(9), idempotent="forever")
 with j.consumer("payouts", intents=lambda _: [pay], start="beginning", concurrency=int(sys.argv[3])) as done:
@@ -74,7 +74,7 @@ def test_killed_worker_is_a_warning_and_then_an_alarm(
     kill_worker(location, minutes_ago=minutes)
 
     assert summary(location) == (exit_code, text)
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         assert web_headline(j) == (tone, text)
 
 
@@ -93,7 +93,7 @@ def test_killed_container_is_stuck_although_its_effect_may_still_be_running(
 
 def test_worker_that_has_stopped_during_a_backoff_is_not_merely_delayed(location: Any) -> None:
     pay = Intent("pay", Stub(NotPerformed("the bank is closed")), idempotent="forever")
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         j.append("ann", "withdrawn", op_id="withdraw")
         with j.consumer("payouts", intents=lambda _: [pay], start="beginning", retry=Retry(initial=3_600)):
             wait_until(lambda: j.admin.consumers()[0].error)
@@ -104,7 +104,7 @@ def test_worker_that_has_stopped_during_a_backoff_is_not_merely_delayed(location
 
 def test_journal_without_a_cursor_says_so_until_a_worker_has_started(location: Any) -> None:
     text = "No action required. This journal has no consumers."
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         assert web_headline(j) == ("accepted", text)
     assert summary(location) == (0, text)
 
@@ -115,7 +115,7 @@ def test_journal_without_a_cursor_says_so_until_a_worker_has_started(location: A
 
 def test_due_timer_of_a_dead_worker_needs_an_operator_after_five_minutes(location: Any) -> None:
     clock = ManualClock()
-    with journal.open(location, clock=clock) as j:
+    with journal.open(location, create=True, clock=clock) as j:
         start_and_stop_worker(j)
         j.schedule("ann", "expired", op_id="deadline", after=timedelta(minutes=1))
 
@@ -128,7 +128,7 @@ def test_due_timer_of_a_dead_worker_needs_an_operator_after_five_minutes(locatio
 @pytest.mark.postgres
 def test_enqueued_event_of_a_dead_worker_needs_an_operator_after_five_minutes(postgres_url: str) -> None:
     clock = ManualClock(datetime.now(UTC) - timedelta(minutes=5))
-    with journal.open(postgres_url, clock=clock) as j:
+    with journal.open(postgres_url, create=True, clock=clock) as j:
         start_and_stop_worker(j)
         with connect(postgres_url) as connection:
             j.enqueue(connection, "ann", "withdrawn", op_id="withdraw")
@@ -145,7 +145,7 @@ def test_enqueued_event_of_a_dead_worker_needs_an_operator_after_five_minutes(po
 @pytest.mark.parametrize("reader", ["nightly recover", "paused consumer"])
 def test_enqueued_event_may_wait_for_a_reader_that_needs_no_process(postgres_url: str, reader: str) -> None:
     clock = ManualClock()
-    with journal.open(postgres_url, clock=clock) as j:
+    with journal.open(postgres_url, create=True, clock=clock) as j:
         if reader == "nightly recover":
             j.recover("payouts", intents=lambda _: [])
         else:

@@ -24,7 +24,7 @@ def test_group_has_one_consumer_and_action(
             journal.Intent(KEYS[kind](event), Stub(TimeoutError()), idempotent=False, grace=0, on_uncertain="continue")
         ]
 
-    with journal.open(tmp_path if store == "lmdb" else request.getfixturevalue("postgres_url")) as j:
+    with journal.open(tmp_path if store == "lmdb" else request.getfixturevalue("postgres_url"), create=True) as j:
         j.append_all("shop", [("1", "s3_upload"), ("2", "s3_upload"), ("3", "ec2_start")])
         j.append("outlet", "s3_upload", op_id="4")
         for name in ["shop", "outlet"] * 4:

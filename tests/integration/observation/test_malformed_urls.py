@@ -75,7 +75,7 @@ def record_failure(path: Path, run: Callable[[], object], caplog: pytest.LogCapt
     caplog.clear()
     caplog.set_level(logging.INFO)
     intent = journal.Intent("notify", run=run, idempotent="forever")
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         j.append("orders", 1, op_id="1")
         with j.consumer("live", intents=lambda _: [intent], start="beginning"):
             wait_until(lambda: any("traceback" in vars(record) for record in caplog.records))
@@ -120,7 +120,7 @@ def test_malformed_location_is_rejected_without_its_password(template: str) -> N
     location = template.format(SECRET)
 
     with pytest.raises(ValueError, match="URL") as caught:
-        journal.open(location, create=False)
+        journal.open(location)
 
     assert SECRET not in str(caught.value)
     assert SECRET not in cli.run("status", location).output

@@ -15,7 +15,7 @@ def check_reports(path: Path, *, notice: str, gauges: set[str]) -> None:
     status = run("status", path)
     names = ("needs_operator", "missing_effects", "held_streams")
     registry = CollectorRegistry()
-    with journal.open(path) as j, mounted(j) as client:
+    with journal.open(path, create=True) as j, mounted(j) as client:
         page = client.get("").raise_for_status().text
         registry.register(JournalCollector(j))
         raised = {name for name in names if registry.get_sample_value(f"journal_{name}", {"path": str(path)})}
@@ -30,7 +30,7 @@ def check_reports(path: Path, *, notice: str, gauges: set[str]) -> None:
 def test_nothing_gives_the_all_clear_until_a_missing_effect_is_acknowledged(tmp_path: Path) -> None:
     copy, log = tmp_path / "copy", tmp_path / "old.log"
     acknowledge = ("effects", "acknowledge", copy, "--lost", "--reason", "refunded")
-    with journal.open(tmp_path / "live", logger=json_logger(log)) as j:
+    with journal.open(tmp_path / "live", create=True, logger=json_logger(log)) as j:
         j.recover("mails", intents=lambda _: [])
         j.append("orders", "placed", op_id="7")
         j.store.backup(copy)

@@ -40,7 +40,7 @@ def airline(location: Any, clock: ManualClock, monkeypatch: pytest.MonkeyPatch) 
     # A probe would turn a waiting event into a failed one while the test looks at it.
     monkeypatch.setattr("recovery.scheduling.providers._Circuit.probe_at", lambda *_, **__: float("inf"))
     log = RecordingLogger()
-    with journal.open(location, clock=clock, logger=log) as j:
+    with journal.open(location, create=True, clock=clock, logger=log) as j:
         yield Airline(j, log)
 
 

@@ -27,7 +27,7 @@ def time_out() -> None:
 
 
 def test_span_has_the_exact_text_of_a_key_with_control_characters(tmp_path: Path, telemetry: Telemetry) -> None:
-    with journal.open(tmp_path / "journal", logger=telemetry.logger()) as j:
+    with journal.open(tmp_path / "journal", create=True, logger=telemetry.logger()) as j:
         j.effect("mail\n7", run=lambda: "sent")
 
     (span,) = telemetry.spans
@@ -36,7 +36,7 @@ def test_span_has_the_exact_text_of_a_key_with_control_characters(tmp_path: Path
 
 
 def test_run_and_reconcile_create_spans_in_the_callers_trace(tmp_path: Path, telemetry: Telemetry) -> None:
-    with journal.open(tmp_path / "journal", logger=telemetry.logger()) as j:
+    with journal.open(tmp_path / "journal", create=True, logger=telemetry.logger()) as j:
         with telemetry.tracers.get_tracer("test").start_as_current_span("request") as request:
             with pytest.raises(EffectUnresolvedError):
                 j.effect(("mail", 7), run=time_out, reconcile=lambda: None)
@@ -65,7 +65,7 @@ def test_run_and_reconcile_create_spans_in_the_callers_trace(tmp_path: Path, tel
 
 
 def test_failed_reconcile_records_a_duration(tmp_path: Path, telemetry: Telemetry) -> None:
-    with journal.open(tmp_path / "journal", logger=telemetry.logger()) as j:
+    with journal.open(tmp_path / "journal", create=True, logger=telemetry.logger()) as j:
         for _ in range(2):
             with pytest.raises(EffectUnresolvedError):
                 j.effect("mail-7", run=time_out, reconcile=time_out)
@@ -74,7 +74,7 @@ def test_failed_reconcile_records_a_duration(tmp_path: Path, telemetry: Telemetr
 
 
 def test_histogram_has_subsecond_buckets(tmp_path: Path, telemetry: Telemetry) -> None:
-    with journal.open(tmp_path / "journal", logger=telemetry.logger()) as j:
+    with journal.open(tmp_path / "journal", create=True, logger=telemetry.logger()) as j:
         j.run_effect("mail-7", lambda: "msg-7")
 
     (point,) = telemetry.points("journal.effect.duration")
@@ -83,7 +83,7 @@ def test_histogram_has_subsecond_buckets(tmp_path: Path, telemetry: Telemetry) -
 
 
 def test_manual_resolution_is_counted_without_a_span(tmp_path: Path, telemetry: Telemetry) -> None:
-    with journal.open(tmp_path / "journal", logger=telemetry.logger()) as j:
+    with journal.open(tmp_path / "journal", create=True, logger=telemetry.logger()) as j:
         with pytest.raises(EffectUnresolvedError):
             j.effect("mail-7", run=time_out, reconcile=lambda: None)
         j.admin.resolve("mail-7", Accepted("msg-7"), expected_position=2, actor="ann", reason="seen in the outbox")
@@ -104,7 +104,7 @@ def test_concurrent_tasks_keep_their_own_traces(tmp_path: Path, telemetry: Telem
             await a.effect(f"mail-{number}", run=run, reconcile=lambda: None)
 
     async def main() -> None:
-        async with journal.open_async(tmp_path / "journal", logger=telemetry.logger()) as a:
+        async with journal.open_async(tmp_path / "journal", create=True, logger=telemetry.logger()) as a:
             await asyncio.gather(*(serve(a, number) for number in range(3)))
 
     asyncio.run(main())
@@ -122,9 +122,9 @@ def test_events_are_forwarded_to_the_standard_logger(
     tmp_path: Path, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
 ) -> None:
     with caplog.at_level(logging.INFO, "journal"):
-        with journal.open(tmp_path / "one", logger=telemetry.logger()) as j:
+        with journal.open(tmp_path / "one", create=True, logger=telemetry.logger()) as j:
             j.append("orders", {"order": 7}, op_id="order-7")
-        with journal.open(tmp_path / "other") as j:
+        with journal.open(tmp_path / "other", create=True) as j:
             j.append("orders", {"order": 7}, op_id="order-7")
 
     events = [record.getMessage().partition(" journal_id=")[0] for record in caplog.records]
@@ -139,7 +139,7 @@ def test_span_is_recorded_if_the_logger_raises(tmp_path: Path, telemetry: Teleme
 
         debug = warning = error = info
 
-    with journal.open(tmp_path / "journal", logger=telemetry.logger(FailingLogger())) as j:
+    with journal.open(tmp_path / "journal", create=True, logger=telemetry.logger(FailingLogger())) as j:
         j.run_effect("mail-7", lambda: "msg-7")
 
     assert [span.name for span in telemetry.spans] == ["journal.effect"]

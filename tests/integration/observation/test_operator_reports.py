@@ -36,7 +36,7 @@ def location(request: pytest.FixtureRequest, tmp_path: Path) -> Any:
 
 @pytest.fixture
 def j(location: Any) -> Iterator[Journal]:
-    with journal.open(location) as opened:
+    with journal.open(location, create=True) as opened:
         yield opened
 
 
@@ -184,7 +184,7 @@ def test_effect_of_a_host_whose_clock_is_ahead_has_not_started_in_the_future(pos
     clock = ManualClock()
     send = BlockingStub()
     with (
-        journal.open(postgres_url, clock=clock) as j,
+        journal.open(postgres_url, create=True, clock=clock) as j,
         journal.open(postgres_url, clock=ManualClock(to_datetime(clock()))) as ui,
     ):
         clock.advance(4)

@@ -45,7 +45,7 @@ def reject() -> None:
 
 def test_metrics_match_the_journal(tmp_path: Path) -> None:
     registry = CollectorRegistry(auto_describe=True)
-    with journal.open(tmp_path / "one") as j:
+    with journal.open(tmp_path / "one", create=True) as j:
         registry.register(JournalCollector(j))
         j.append("orders", {"order": 7}, op_id="order-7")
         j.run_effect("mail-7", lambda: "msg-7")
@@ -84,7 +84,7 @@ def test_metrics_match_the_journal(tmp_path: Path) -> None:
 
 def test_closed_journal_does_not_affect_the_others(tmp_path: Path) -> None:
     registry = CollectorRegistry()
-    with journal.open(tmp_path / "one") as one, journal.open(tmp_path / "other") as other:
+    with journal.open(tmp_path / "one", create=True) as one, journal.open(tmp_path / "other", create=True) as other:
         registry.register(JournalCollector(one, other))
         other.close()
 
@@ -98,7 +98,7 @@ def test_closed_journal_does_not_affect_the_others(tmp_path: Path) -> None:
 
 def test_registry_rejects_a_second_collector(tmp_path: Path) -> None:
     registry = CollectorRegistry()
-    with journal.open(tmp_path / "one") as one, journal.open(tmp_path / "other") as other:
+    with journal.open(tmp_path / "one", create=True) as one, journal.open(tmp_path / "other", create=True) as other:
         collector = JournalCollector(one)
         registry.register(collector)
 
@@ -115,7 +115,7 @@ def test_read_error_is_logged_without_secrets_and_reported_as_down(
         raise OSError("ann is gone, password=hunter22")
 
     registry = CollectorRegistry()
-    with journal.open(tmp_path / "one", redact=lambda text: text.replace("ann", "someone")) as j:
+    with journal.open(tmp_path / "one", create=True, redact=lambda text: text.replace("ann", "someone")) as j:
         registry.register(JournalCollector(j))
         monkeypatch.setattr(journal.store.StoreAdmin, "stats", fail)
         caplog.clear()
@@ -129,7 +129,7 @@ def test_slow_statistics_are_cached_until_the_journal_closes(tmp_path: Path, mon
     monkeypatch.setattr("journal.contrib.prometheus._UNCACHED_SECONDS_MAX", 0)
     monkeypatch.setattr("journal.contrib.prometheus._CPU_SHARE_MAX", 1e-9)
     registry = CollectorRegistry()
-    with journal.open(tmp_path / "one") as j:
+    with journal.open(tmp_path / "one", create=True) as j:
         registry.register(JournalCollector(j))
         first = scrape(registry, tmp_path / "one")
         j.append("orders", {"order": 7}, op_id="order-7")
@@ -143,7 +143,7 @@ def test_async_journal_can_be_scraped_on_its_event_loop(tmp_path: Path) -> None:
     registry = CollectorRegistry()
 
     async def main() -> float:
-        async with journal.open_async(tmp_path / "one") as a:
+        async with journal.open_async(tmp_path / "one", create=True) as a:
             assert isinstance(a, AsyncJournal)
             registry.register(JournalCollector(a))
             return scrape(registry, tmp_path / "one")["up"]
@@ -158,7 +158,7 @@ def test_invalid_arguments_raise_type_error(journals: Any) -> None:
 
 
 def test_duplicate_path_raises_value_error(tmp_path: Path) -> None:
-    old = journal.open(tmp_path / "one")
+    old = journal.open(tmp_path / "one", create=True)
     old.close()
 
     with journal.open(tmp_path / "one") as new, pytest.raises(ValueError, match=r"one was passed twice"):
@@ -178,7 +178,7 @@ def test_missing_dependency_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> 
 
 def test_metrics_show_the_backlog_and_what_needs_attention(tmp_path: Path) -> None:
     clock, registry = ManualClock(), CollectorRegistry()
-    with journal.open(tmp_path, clock=clock) as j:
+    with journal.open(tmp_path, create=True, clock=clock) as j:
         registry.register(JournalCollector(j))
         leave_uncertain(j, "letter")
         j.save_cursor("fulfil", 0)
@@ -192,7 +192,7 @@ def test_metrics_show_the_backlog_and_what_needs_attention(tmp_path: Path) -> No
 @pytest.mark.postgres
 def test_metrics_show_the_age_of_the_outbox(postgres_url: str) -> None:
     clock = ManualClock()
-    with journal.open(postgres_url, clock=clock) as j:
+    with journal.open(postgres_url, create=True, clock=clock) as j:
         registry, path = CollectorRegistry(), {"path": j.path}
         registry.register(JournalCollector(j))
         with connect(postgres_url) as connection:
@@ -213,7 +213,7 @@ def test_database_that_does_not_answer_is_reported_as_down(postgres_url: str, mo
         probes.append(threading.current_thread())
         is_back.wait(60)
 
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         registry.register(JournalCollector(j))
         with monkeypatch.context() as patch:
             patch.setattr("journal.contrib.prometheus._PROBE_SECONDS", 0.01)

@@ -66,7 +66,7 @@ def has_failed(caplog: pytest.LogCaptureFixture) -> bool:
 
 def use_every_api(path: Path, url: str, caplog: pytest.LogCaptureFixture) -> None:
     run = partial(send, url)
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         j.append("orders", {"order": 1}, op_id="1")
         for _ in range(2):  # The second call looks up an unknown outcome.
             with contextlib.suppress(*FAILURES):
@@ -81,7 +81,7 @@ def use_every_api(path: Path, url: str, caplog: pytest.LogCaptureFixture) -> Non
 
 async def use_every_async_api(path: Path, url: str, caplog: pytest.LogCaptureFixture) -> None:
     run = partial(send_async, url)
-    async with journal.open_async(path) as j:
+    async with journal.open_async(path, create=True) as j:
         await j.append("orders", {"order": 1}, op_id="1")
         for _ in range(2):
             with contextlib.suppress(*FAILURES):
@@ -94,7 +94,7 @@ async def use_every_async_api(path: Path, url: str, caplog: pytest.LogCaptureFix
 
 
 def read_pages(path: Path) -> str:
-    with journal.open(path) as j, mounted(j) as client:
+    with journal.open(path, create=True) as j, mounted(j) as client:
         lists = "".join(client.get(page).text for page in ("", "effects?all=1"))
         links = set(re.findall(r'href="[^"]*?\b((?:effect|consumer|cursor)\?[^"]*)"', lists))
         assert links
@@ -135,7 +135,7 @@ def test_secret_is_masked_in_a_group_but_not_pickled_with_it(tmp_path: Path, ser
         send(server.url + HOOK)
         raise ExceptionGroup("failed", [ValueError(f"path-{MARKER} has moved")])
 
-    with journal.open(tmp_path) as j, pytest.raises(ExceptionGroup) as caught:
+    with journal.open(tmp_path, create=True) as j, pytest.raises(ExceptionGroup) as caught:
         j.run_effect("notify", run=run)
 
     assert "ValueError: *** has moved" in cli.run("log", tmp_path, "--json").output
@@ -150,7 +150,7 @@ def test_exception_of_two_effects_is_masked_for_both(tmp_path: Path, server: Ser
         send(server.url + path)
         raise shared
 
-    with journal.open(tmp_path) as j:
+    with journal.open(tmp_path, create=True) as j:
         for key, path in {"first": HOOK, "second": "/another/long/path"}.items():
             with pytest.raises(ValueError, match="has moved"):
                 j.run_effect(key, run=partial(run, path))
@@ -161,7 +161,7 @@ def test_exception_of_two_effects_is_masked_for_both(tmp_path: Path, server: Ser
 def test_request_after_an_effect_is_logged_unchanged(
     tmp_path: Path, server: Server, caplog: pytest.LogCaptureFixture
 ) -> None:
-    with journal.open(tmp_path) as j:
+    with journal.open(tmp_path, create=True) as j:
         j.run_effect("notify", run=partial(send, server.url + HOOK))
     assert MARKER not in caplog.text
 

@@ -53,7 +53,7 @@ class Site:
         def intents(_: Committed) -> list[Intent]:
             return [Intent("notify", function, reconcile=lookup, idempotent=False if lookup else "forever")]
 
-        with journal.open(self.path, **self.options) as j:
+        with journal.open(self.path, create=True, **self.options) as j:
             j.append("orders", 1, op_id="a")
             assert MARKER not in str(j.recover(0, intents=intents).stopped)
             with j.consumer("work", intents=intents, start="beginning", retry=ONCE):
@@ -62,7 +62,7 @@ class Site:
     def check(self, kept: str) -> None:
         """Check that no output has the marker, and that the failure is still reported with `kept`."""
         registry = CollectorRegistry()
-        with journal.open(self.path) as j, mounted(j) as client:
+        with journal.open(self.path, create=True) as j, mounted(j) as client:
             registry.register(JournalCollector(j))
             pages = [client.get(page).raise_for_status().text for page in PAGES]
             metrics = generate_latest(registry).decode()
@@ -274,7 +274,7 @@ def test_revealed_texts_of_concurrent_async_calls_are_masked(site: Site, vault: 
             await j.effect(key, run=partial(refuse, key))
 
     async def main() -> None:
-        async with journal.open_async(site.path, **site.options) as j:
+        async with journal.open_async(site.path, create=True, **site.options) as j:
             await asyncio.gather(*(call(j, key) for key in logins))
 
     asyncio.run(main())

@@ -22,7 +22,7 @@ KILLED_DURING_THE_CHARGE = """
 import os, sys
 import journal
 
-j = journal.open(sys.argv[1], grace=0, run_timeout={run_timeout})
+j = journal.open(sys.argv[1], create=True, grace=0, run_timeout={run_timeout})
 j.append("order-1", "placed", op_id="place")
 j.recover(0, intents=lambda _: [journal.Intent("charge", lambda: os._exit(9), reconcile=lambda: None)])
 """
@@ -36,7 +36,7 @@ def j(postgres_url: str, request: pytest.FixtureRequest) -> Iterator[Journal]:
     sql(postgres_url, "UPDATE heartbeats SET host = 'shop-7f9c', pid = 1, seen_at = seen_at - interval '1 hour'")
     sql(postgres_url, "UPDATE receipts SET at = at - 3600e9")  # A commit counts as a heartbeat.
     wait_for_row(postgres_url, "SELECT 1 FROM owners WHERE status = 'silent'")  # So does the start of the server.
-    with journal.open(postgres_url, grace=0) as j:
+    with journal.open(postgres_url, create=True, grace=0) as j:
         yield j
 
 

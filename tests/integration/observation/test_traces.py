@@ -47,7 +47,7 @@ def location(request: pytest.FixtureRequest, tmp_path: Path) -> Any:
 def j(request: pytest.FixtureRequest, location: Any, telemetry: Telemetry) -> Iterator[Journal]:
     with contextlib.closing(AsyncFacade()) as facade:
         api: Any = facade if request.param == "async" else journal
-        with api.open(location, logger=telemetry.logger()) as opened:
+        with api.open(location, create=True, logger=telemetry.logger()) as opened:
             yield opened
 
 
@@ -139,7 +139,7 @@ def test_trace_continues_from_another_process(j: Journal, location: Any, telemet
         web.run(f"""
 from tests.integration.observation.telemetry import Telemetry
 telemetry = Telemetry()
-with journal.open({str(location)!r}, logger=telemetry.logger()) as j:
+with journal.open({str(location)!r}, create=True, logger=telemetry.logger()) as j:
     with telemetry.tracers.get_tracer("web").start_as_current_span("request") as request:
         j.append("orders", "placed", op_id="1")
 """)
@@ -151,7 +151,7 @@ with journal.open({str(location)!r}, logger=telemetry.logger()) as j:
 
 
 def test_enqueued_event_has_the_span_of_its_request(postgres_url: str, telemetry: Telemetry, span: StartSpan) -> None:
-    with journal.open(postgres_url, logger=telemetry.logger()) as j:
+    with journal.open(postgres_url, create=True, logger=telemetry.logger()) as j:
         with connect(postgres_url) as connection:
             with span("request") as request:
                 j.enqueue(connection, "orders", "placed", op_id="traced")
@@ -173,7 +173,7 @@ def test_async_generator_and_coroutine_join_the_trace(location: Any, telemetry: 
         await call("after")
 
     async def main() -> Span:
-        async with journal.open_async(location, logger=telemetry.logger()) as j:
+        async with journal.open_async(location, create=True, logger=telemetry.logger()) as j:
             with span("request") as request:
                 await j.append("orders", "placed", op_id="1")
             await j.recover(0, intents=intents)
@@ -239,7 +239,7 @@ def test_timers_event_gets_a_new_trace_that_links_to_its_request(
 
 def test_each_tick_of_a_cron_timer_gets_its_own_trace(location: Any, telemetry: Telemetry, span: StartSpan) -> None:
     clock = Clock()
-    with journal.open(location, logger=telemetry.logger(), clock=clock) as j, span("worker"):
+    with journal.open(location, create=True, logger=telemetry.logger(), clock=clock) as j, span("worker"):
         j.cron("reports", "send", "* * * * *", "UTC", name="report")
         for _ in range(2):
             clock.advance(60 * 10**9)

@@ -38,7 +38,7 @@ def location(request: pytest.FixtureRequest, tmp_path: Path) -> Any:
 
 @pytest.fixture
 def j(location: Any, clock: ManualClock) -> Iterator[Journal]:
-    with journal.open(location, clock=clock, grace=0) as opened:
+    with journal.open(location, create=True, clock=clock, grace=0) as opened:
         opened.append("orders", "ann", op_id="order")
         yield opened
 

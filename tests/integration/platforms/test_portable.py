@@ -21,7 +21,7 @@ from journal.testing import FakeProvider
 bank = FakeProvider(proves_absence=True)
 
 def safe(path):
-    with journal.open(path, grace=0) as j:
+    with journal.open(path, create=True, grace=0) as j:
         j.effect("k", run=lambda: bank.deliver("k"), reconcile=lambda: bank.find("k"))
 """
 GROW = "import sys, journal; journal.open(sys.argv[1], _map_size=2**20).append('s', 'x' * 2**22, op_id='large')"
@@ -30,7 +30,7 @@ GROW = "import sys, journal; journal.open(sys.argv[1], _map_size=2**20).append('
 @needs_fork
 def test_crash_points_finds_a_duplicate_in_a_closure(fake_provider: FakeProvider) -> None:
     def unsafe(path: str) -> None:
-        with journal.open(path) as j:
+        with journal.open(path, create=True) as j:
             j.run_effect("k", lambda: fake_provider.deliver("k"))
 
     assert crash_points(unsafe, fake_provider, points_max=3).duplicated
@@ -61,7 +61,7 @@ def test_crash_points_is_refused_without_fork(fake_provider: FakeProvider, monke
 
 @pytest.mark.parametrize("readonly", [False, True])
 def test_handle_follows_a_file_that_another_process_grows(tmp_path: Path, readonly: bool) -> None:
-    journal.open(tmp_path).close()
+    journal.open(tmp_path, create=True).close()
     with journal.open(tmp_path, readonly=readonly) as j:
         subprocess.run([sys.executable, "-c", GROW, tmp_path], check=True)
         assert [committed.op_id for committed in j.read()] == ["large"]

@@ -77,7 +77,7 @@ def enqueue(empty_postgres_journal: str, postgres_server: str) -> Iterator[Calla
         with connect(postgres_server) as connection, connection.transaction():
             j.enqueue(connection, order, "cancelled", op_id="cancel")
 
-    with journal.open(empty_postgres_journal, state=ORDERS) as j:
+    with journal.open(empty_postgres_journal, create=True, state=ORDERS) as j:
         j.append_across([("order-1", "place", "placed"), ("order-2", "place", "placed"), ("payment", "due", "due")])
         yield enqueue
 

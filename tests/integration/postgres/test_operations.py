@@ -23,7 +23,7 @@ pytestmark = pytest.mark.postgres
 
 
 def test_refused_entries_are_reported_retried_and_discarded(postgres_url: str) -> None:
-    with journal.open(postgres_url, authorize=lambda *_: "closed today") as j:
+    with journal.open(postgres_url, create=True, authorize=lambda *_: "closed today") as j:
         with connect(postgres_url) as connection:
             for op_id in "ab":
                 j.enqueue(connection, "s", 1, op_id=op_id)
@@ -49,7 +49,7 @@ def test_only_a_silent_owner_is_retired_and_its_late_outcome_is_listed(postgres_
             other.effect("mail", run=lambda: "second")
         return "first"
 
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         j.effect("mail", run=send)
         assert run_json("store", "owners", postgres_url) == []
     (late,) = [line for line in run("show", postgres_url, "mail").output.splitlines() if "effect late" in line]
@@ -68,7 +68,7 @@ def test_effect_that_ran_again_during_a_partition_is_a_known_duplicate(postgres_
             other.effect("mail", run=lambda: "second")
         return "first"
 
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         j.effect("mail", run=send)
 
     listed = run("effects", postgres_url, "--duplicates")
@@ -81,7 +81,7 @@ def test_effect_that_ran_again_during_a_partition_is_a_known_duplicate(postgres_
 def test_malformed_outbox_row_is_refused_and_reported_and_blocks_nothing(
     postgres_url: str, tmp_path: Path, content: bytes
 ) -> None:
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         with connect(postgres_url) as connection:
             insert_stored(connection, content)
             j.enqueue(connection, "s", 1, op_id="good")
@@ -105,12 +105,12 @@ def test_malformed_outbox_row_is_refused_and_reported_and_blocks_nothing(
 
 
 def test_reindex_advises_restoring_a_backup(postgres_url: str) -> None:
-    with journal.open(postgres_url) as j, pytest.raises(TypeError, match="PostgreSQL, restore a backup"):
+    with journal.open(postgres_url, create=True) as j, pytest.raises(TypeError, match="PostgreSQL, restore a backup"):
         j.store.reindex()
 
 
 def test_views_match_the_events_the_effects_and_the_outbox(postgres_url: str) -> None:
-    with journal.open(postgres_url, grace=0) as j:
+    with journal.open(postgres_url, create=True, grace=0) as j:
         j.append_all("orders", [("a", {"note": "é" * 200}), ("b", 2)])
         leave_failed(j, "failed")
         leave_uncertain(j, "uncertain")
@@ -130,7 +130,7 @@ def test_views_match_the_events_the_effects_and_the_outbox(postgres_url: str) ->
 
 
 def test_mark_restored_reaches_an_open_handle(postgres_url: str) -> None:
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         assert run("store", "restore", "--mark", postgres_url).exit_code == 0
         with pytest.raises(journal.EffectUnresolvedError, match="a restore may have lost"):
             j.effect("mail", run=lambda: "sent")
@@ -165,7 +165,7 @@ def test_service_moves_with_a_timer_and_an_interrupted_effect(
             )
         ]
 
-    with journal.open(tmp_path, clock=clock) as j:
+    with journal.open(tmp_path, create=True, clock=clock) as j:
         j.execute(place_order, "order-1", key="1")
     for source, target in itertools.pairwise(locations):
         with journal.open(source, clock=clock) as j:
@@ -184,7 +184,7 @@ def test_service_moves_with_a_timer_and_an_interrupted_effect(
 
 def test_idle_handle_does_not_take_deletion_for_lost_history(postgres_url: str) -> None:
     clock = ManualClock()
-    with journal.open(postgres_url, clock=clock) as j, journal.open(postgres_url) as idle:
+    with journal.open(postgres_url, create=True, clock=clock) as j, journal.open(postgres_url, create=True) as idle:
         j.append("mails", 1, op_id="a")
         seen = idle.head()
         j.append_all("mails", [("b", 2), ("c", 3)])
@@ -202,7 +202,7 @@ def test_effect_with_a_late_success_cannot_be_resolved_as_not_performed(postgres
         run("resolve", postgres_url, "mail", "--uncertain", "--reason", "no answer")
         return "sent"
 
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         assert j.effect("mail", run=send) == journal.Uncertain()
         with pytest.raises(journal.errors.EffectConflictError):
             j.admin.resolve("mail", journal.NotPerformed("not found"), actor="ann", reason="checked")

@@ -25,7 +25,7 @@ class Order:
 
 @pytest.fixture
 def j(postgres_url: str) -> Iterator[journal.Journal]:
-    with journal.open(postgres_url, events=Order) as opened:
+    with journal.open(postgres_url, create=True, events=Order) as opened:
         yield opened
 
 
@@ -94,7 +94,7 @@ from django.db import connection, transaction
 options = psycopg.conninfo.conninfo_to_dict(sys.argv[1])
 database = {"ENGINE": "django.db.backends.postgresql", "NAME": options.pop("dbname"), "OPTIONS": options}
 settings.configure(DATABASES={"default": database})
-with journal.open(sys.argv[2]) as j:
+with journal.open(sys.argv[2], create=True) as j:
     with transaction.atomic():
         j.enqueue(connection, "orders", 1, op_id="committed")
         with transaction.atomic():
@@ -137,7 +137,7 @@ def test_invalid_call_enqueues_nothing(j: journal.Journal, postgres_url: str) ->
 def test_new_event_for_a_stream_without_a_reducer_is_refused(postgres_server: str, postgres_url: str) -> None:
     orders = journal.Reducer(int, lambda count, _: count + 1, int, prefix="order-", events=Order)
     with (
-        journal.open(postgres_url, state=orders) as j,
+        journal.open(postgres_url, create=True, state=orders) as j,
         journal.open(postgres_url, state=orders, events=Order) as lenient,
     ):
         lenient.append("other", Order(1), op_id="stored")
@@ -155,7 +155,7 @@ def test_new_event_for_a_stream_without_a_reducer_is_refused(postgres_server: st
 
 
 def test_enqueued_events_keep_their_metadata(postgres_server: str, postgres_url: str) -> None:
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         with connect(postgres_server) as connection:
             j.enqueue(connection, "orders", 1, op_id="a", metadata={"tenant": "é"})
             j.enqueue(connection, "orders", 2, op_id="b")

@@ -34,7 +34,7 @@ def open_service(request: pytest.FixtureRequest, postgres_url: str) -> Iterator[
     @contextlib.contextmanager
     def opened(**checks: Any) -> Iterator[journal.Journal]:
         if request.param == "open":
-            with journal.open(postgres_url, **checks) as j:
+            with journal.open(postgres_url, create=True, **checks) as j:
                 yield j
         else:
             with loop.run(lambda: journal.open_async(postgres_url, **checks)).sync as j:
@@ -60,7 +60,7 @@ def test_event_that_validate_refuses_is_not_admitted_by_another_handle(
     def refuse(_amount: int, _state: None) -> None:
         raise ValueError("the shop is closed")
 
-    with open_service(validate=refuse), journal.open(postgres_url) as script:
+    with open_service(validate=refuse), journal.open(postgres_url, create=True) as script:
         enqueue(script, postgres_server, 1)
         script.recover(0, intents=lambda _: [])
         assert list(script.read()) == []
@@ -86,7 +86,7 @@ def test_reader_leaves_events_to_the_service(
         enqueue(service, postgres_server, 1, -9, 2)
 
     async def read_async() -> None:
-        async with journal.open_async(postgres_url) as j:
+        async with journal.open_async(postgres_url, create=True) as j:
             if is_block:
                 async with read(j):
                     await j.wait_for_cursor("c", position, timeout=30)
@@ -116,7 +116,7 @@ def test_idle_service_takes_held_events_in_order(
     open_service: OpenService, postgres_url: str, postgres_server: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("journal._backends.postgres.owners.HEARTBEAT_SECONDS", 0.05)
-    with journal.open(postgres_url) as reader, open_service(authorize=no_debt):
+    with journal.open(postgres_url, create=True) as reader, open_service(authorize=no_debt):
         events = reader.follow(after=0)
         for amounts in (range(300), range(300, 310)):
             enqueue(reader, postgres_server, -amounts.stop, *amounts)
@@ -131,7 +131,7 @@ def test_removed_check_needs_an_operator_until_it_is_replaced(
     now = time.time_ns()
     with open_service(authorize=no_debt):
         pass
-    with journal.open(postgres_url, clock=lambda: now, **checks) as j:
+    with journal.open(postgres_url, create=True, clock=lambda: now, **checks) as j:
         enqueue(j, postgres_server, -1)
         assert j.recover(0, intents=lambda _: []) == 0
         assert not j.admin.status().needs_operator
@@ -151,7 +151,7 @@ def test_removed_check_needs_an_operator_until_it_is_replaced(
 
 
 def test_entry_that_has_just_been_admitted_is_not_held(postgres_url: str, postgres_server: str, races: Races) -> None:
-    journal.open(postgres_url, authorize=no_debt).close()
+    journal.open(postgres_url, create=True, authorize=no_debt).close()
     with journal.open(postgres_url) as reader:
         enqueue(reader, postgres_server, 1)
         races.before_commit(reader, reader.drain)
@@ -164,7 +164,7 @@ def test_entry_that_has_just_been_admitted_is_not_held(postgres_url: str, postgr
 def test_entry_is_not_held_for_a_check_that_has_just_been_removed(
     postgres_url: str, postgres_server: str, races: Races, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    journal.open(postgres_url, authorize=no_debt).close()
+    journal.open(postgres_url, create=True, authorize=no_debt).close()
     with journal.open(postgres_url) as reader, journal.open(postgres_url) as operator:
         # The operator's process ends before it has drained anything.
         monkeypatch.setattr(operator._ctx, "drains_outbox", False)
@@ -177,7 +177,7 @@ def test_entry_is_not_held_for_a_check_that_has_just_been_removed(
 
 
 def test_stream_is_not_erased_while_one_of_its_entries_is_held(postgres_url: str, postgres_server: str) -> None:
-    journal.open(postgres_url, authorize=no_debt).close()
+    journal.open(postgres_url, create=True, authorize=no_debt).close()
     with journal.open(postgres_url) as reader:
         reader.append("ann", 0, op_id="0")
         enqueue(reader, postgres_server, 1)

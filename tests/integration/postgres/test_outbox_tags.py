@@ -46,7 +46,7 @@ def test_enqueued_name_is_taken_once_it_is_drained(
     empty_postgres_journal: str, enqueue: Any, event: Any, drainer: str
 ) -> None:
     url = empty_postgres_journal
-    with journal.open(url, **RELEASES[drainer].options) as other, journal.open(url, **SERVICE) as j:
+    with journal.open(url, create=True, **RELEASES[drainer].options) as other, journal.open(url, **SERVICE) as j:
         j.execute(register, "2", "Bob", key="2")
         enqueue(url, event)
 
@@ -59,7 +59,7 @@ def test_enqueued_name_is_taken_once_it_is_drained(
 def test_name_that_only_the_new_release_converts_is_taken_if_the_old_one_drains_it(empty_postgres_journal: str) -> None:
     url = empty_postgres_journal
     with (
-        journal.open(url, **CASE_SENSITIVE["tagged struct"].options) as old,
+        journal.open(url, create=True, **CASE_SENSITIVE["tagged struct"].options) as old,
         journal.open(url, **lowercasing("Registered")) as j,
     ):
         j.execute(register, "2", "bob", key="2")
@@ -80,7 +80,7 @@ def test_entry_keeps_waiting_if_a_process_without_the_tag_times_out(
         BackgroundCall(lambda: list(j.read(by_name(names.pop())))).result()
         return checks.tagged(*arguments)
 
-    with journal.open(url, wait_timeout=0) as script, journal.open(url, **SERVICE) as j:
+    with journal.open(url, create=True, wait_timeout=0) as script, journal.open(url, **SERVICE) as j:
         enqueue_in_sql(url, Registered("Ann"))
         monkeypatch.setattr(append, "tagged", after_a_read)
 
@@ -93,7 +93,7 @@ def test_entry_keeps_waiting_if_a_process_without_the_tag_times_out(
 def test_event_with_too_many_values_is_refused_and_blocks_no_other(empty_postgres_journal: str) -> None:
     url = empty_postgres_journal
     by_word = journal.Tag("word", Registered, lambda event: event.name.split())
-    with journal.open(url, events=Registered, tags=[by_word]) as j:
+    with journal.open(url, create=True, events=Registered, tags=[by_word]) as j:
         with connect(url) as connection:
             j.enqueue(connection, "users", Registered(" ".join(map(str, range(50_003)))), op_id="large")
             j.enqueue(connection, "users", Registered("7"), op_id="small")

@@ -50,7 +50,7 @@ class Meter:
         return connection
 
     def open(self) -> Journal:
-        return journal.open(self.url, connect=self.connect, **SERVICE)
+        return journal.open(self.url, create=True, connect=self.connect, **SERVICE)
 
     def close(self) -> None:
         for connection in self._connections:
@@ -78,7 +78,7 @@ def cluster(new_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch
     """Return a server with an empty journal, which nothing reads or analyzes in the background."""
     monkeypatch.setattr("journal._backends.postgres.owners.HEARTBEAT_SECONDS", 3_600)
     cluster = new_cluster(autovacuum="off")
-    journal.open(cluster.url).close()
+    journal.open(cluster.url, create=True).close()
     return cluster
 
 

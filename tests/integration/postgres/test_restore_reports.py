@@ -41,7 +41,7 @@ def run_in_shell(command: str) -> None:
 def test_reader_sees_pg_restore_and_no_mark_hides_losses(new_cluster: Callable[..., Cluster], tmp_path: Path) -> None:
     cluster = new_cluster()
     log, dump = tmp_path / "old.log", cluster.directory / "dump"
-    with journal.open(cluster.url, logger=json_logger(log)) as j:
+    with journal.open(cluster.url, create=True, logger=json_logger(log)) as j:
         reader = add_role(cluster, "reader")
         j.append("ann", 1, op_id="saved")
         j.step("quote", lambda: 1)
@@ -82,7 +82,7 @@ def test_writer_can_confirm_and_release_but_a_reader_cannot(
     new_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     log = tmp_path / "old.log"
-    with journal.open(tmp_path / "live", logger=json_logger(log)) as j:
+    with journal.open(tmp_path / "live", create=True, logger=json_logger(log)) as j:
         j.store.backup(tmp_path / "backup")
         j.append("ann", 1, op_id="lost")
     cluster = new_cluster()
@@ -107,7 +107,7 @@ def test_writer_can_confirm_and_release_but_a_reader_cannot(
 
 def test_enqueued_event_that_waits_for_a_release_is_not_reported_as_refused(postgres_url: str, tmp_path: Path) -> None:
     log = tmp_path / "old.log"
-    with journal.open(tmp_path / "live", logger=json_logger(log)) as j:
+    with journal.open(tmp_path / "live", create=True, logger=json_logger(log)) as j:
         j.store.backup(tmp_path / "backup")
         j.append("ann", 1, op_id="lost")
     journal.restore(tmp_path / "backup", postgres_url)
@@ -127,7 +127,7 @@ def test_enqueued_event_that_waits_for_a_release_is_not_reported_as_refused(post
 
 def test_standby_is_a_restore_only_after_its_promotion(new_cluster: Callable[..., Cluster]) -> None:
     primary = new_cluster()
-    journal.open(primary.url).close()
+    journal.open(primary.url, create=True).close()
     standby = new_cluster(standby_of=primary)
     assert run("status", standby.url).exit_code == 0
 
@@ -144,7 +144,7 @@ def test_suggested_command_runs_in_a_shell_and_has_no_secret(
 ) -> None:
     cluster = new_cluster(fsync="off")
     cluster.url += "?fsync=unchecked"
-    journal.open(cluster.url).close()
+    journal.open(cluster.url, create=True).close()
     url = f"{add_role(cluster, 'writer')}&sslmode=disable&failover=lossless&sslpassword={SECRET}"
     mail = journal.Intent("mail", run=lambda: 1 / 0, idempotent=False)
 

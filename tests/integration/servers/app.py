@@ -24,7 +24,9 @@ async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     global a, provider
     # The client must outlive the journal, which waits for running effects when it closes.
     async with httpx.AsyncClient(base_url=payments.PROVIDER, timeout=None, verify=False) as provider:
-        async with journal.open_async(payments.JOURNAL, events=Payment, wait_timeout=payments.WAIT_TIMEOUT) as a:
+        async with journal.open_async(
+            payments.JOURNAL, create=True, events=Payment, wait_timeout=payments.WAIT_TIMEOUT
+        ) as a:
             payments.record_recovery(await a.recover(0, intents=intents))
             yield
             record_event("closing")

@@ -55,7 +55,7 @@ def _record_start_and_sigterm() -> None:
 
 
 def post_worker_init(worker: Any) -> None:
-    j = _resources.enter_context(journal.open(JOURNAL))
+    j = _resources.enter_context(journal.open(JOURNAL, create=True))
     _record_start_and_sigterm()
     record_recovery(j.recover(CURSOR, intents=intents, start="beginning", timeout=STARTUP_SECONDS))
     _resources.enter_context(j.consumer(CURSOR, intents=intents))
@@ -73,7 +73,7 @@ def wsgi(environ: dict[str, Any], start_response: Callable[..., Any]) -> Iterabl
 
 @contextlib.asynccontextmanager
 async def lifespan(app: Starlette) -> AsyncIterator[None]:
-    async with journal.open_async(JOURNAL) as j:
+    async with journal.open_async(JOURNAL, create=True) as j:
         _record_start_and_sigterm()
         record_recovery(await j.recover(CURSOR, intents=intents, start="beginning", timeout=STARTUP_SECONDS))
         async with j.consumer(CURSOR, intents=intents):

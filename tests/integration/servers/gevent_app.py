@@ -10,7 +10,7 @@ from gevent import monkey
 import journal
 
 blocking_sleep = monkey.get_original("time", "sleep")
-j = journal.open(os.environ["GEVENT_JOURNAL"])
+j = journal.open(os.environ["GEVENT_JOURNAL"], create=True)
 
 
 def deliver(name: str) -> str:

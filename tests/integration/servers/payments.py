@@ -34,7 +34,7 @@ def key_of(name: str) -> tuple[str, str]:
 
 
 def open_journal() -> journal.Journal:
-    return journal.open(JOURNAL, events=Payment, wait_timeout=WAIT_TIMEOUT)
+    return journal.open(JOURNAL, create=True, events=Payment, wait_timeout=WAIT_TIMEOUT)
 
 
 def call_provider(path: str, body: Any = None) -> Any:

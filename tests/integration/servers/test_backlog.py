@@ -29,7 +29,7 @@ def command(request: pytest.FixtureRequest) -> list[str]:
 @pytest.fixture
 def location(new_journal_location: Callable[[], str]) -> str:
     location = new_journal_location()
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         j.append_all("payouts", [(str(number), {}) for number in range(PAYOUTS)])
     return location
 

@@ -92,7 +92,7 @@ def start_orphaned_run(server: Server, provider: Provider, name: str) -> None:
 
 
 def check_journal(server: Server, *names: str) -> None:
-    with journal.open(server.journal, events=Payment) as j:
+    with journal.open(server.journal, create=True, events=Payment) as j:
         assert sorted(committed.data.name for committed in j.read()) == sorted(names)
         assert [record.phase for record in j.effects()] == ["accepted"] * len(names)
         assert list(j.store.verify()) == []

@@ -11,7 +11,7 @@ SLOW_WRITER = """
 from gevent import monkey; monkey.patch_all()
 import gevent, journal, subprocess, sys
 
-j = journal.open("j")
+j = journal.open("j", create=True)
 writer = '''import journal, time
 journal.open("j", validate=lambda *_: print(flush=True) or time.sleep(1.5)).append("x", 1, op_id="1")'''
 subprocess.Popen([sys.executable, "-c", writer], stdout=subprocess.PIPE).stdout.readline()

@@ -60,7 +60,11 @@ def test_grace_prevents_duplicates_from_late_requests(tmp_path: Path, grace: int
             j.effect(key, run=lambda: request(b"charge"), reconcile=lambda: request(None))
 
     clock = ManualClock()
-    with Provider() as provider, journal.open(tmp_path, grace=grace, clock=clock) as j, ThreadPoolExecutor(40) as pool:
+    with (
+        Provider() as provider,
+        journal.open(tmp_path, create=True, grace=grace, clock=clock) as j,
+        ThreadPoolExecutor(40) as pool,
+    ):
         threading.Thread(target=provider.serve_forever, daemon=True).start()
         for _ in range(2):
             list(pool.map(charge, KEYS))

@@ -905,7 +905,7 @@ async def async_generator(_path: str) -> AsyncIterator[None]:
 
 
 def deliver_once(path: str, provider: FakeProvider, suffix: str = "") -> None:
-    with journal.open(path + suffix) as j:
+    with journal.open(path + suffix, create=True) as j:
         j.run_effect(KEY, lambda: provider.deliver(KEY))
 
 

@@ -204,7 +204,7 @@ def unreachable() -> None:
 
 
 def test_temporary_directory_is_deleted_with_its_journal() -> None:
-    with temporary_directory() as directory, journal.open(directory / "journal") as j:
+    with temporary_directory() as directory, journal.open(directory / "journal", create=True) as j:
         assert Path(j.path).is_dir()
 
     assert not directory.exists()

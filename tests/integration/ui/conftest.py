@@ -37,6 +37,6 @@ def orders(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Journal]:
     """
     is_postgres = "postgres_url" in request.fixturenames
     location = request.getfixturevalue("postgres_url") if is_postgres else tmp_path / "journal"
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         order(j, "sent", "lost", "poison")
         yield j

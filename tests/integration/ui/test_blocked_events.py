@@ -21,7 +21,7 @@ BEHIND = "This event is waiting, because consumer mails is blocked at an earlier
 
 @pytest.fixture
 def j(tmp_path: Path) -> Iterator[Journal]:
-    with journal.open(tmp_path / "journal") as opened:
+    with journal.open(tmp_path / "journal", create=True) as opened:
         yield opened
 
 

@@ -195,7 +195,7 @@ def test_hostile_text_is_inert_and_every_linked_page_fits_a_phone(page: Page, tm
 
         return [Intent(event.op_id, run=mail, idempotent=False, permanent=PermissionError, on_uncertain="continue")]
 
-    with journal.open(tmp_path / "<img data-evil>") as j:
+    with journal.open(tmp_path / "<img data-evil>", create=True) as j:
         admin = j.admin
         for case in list(errors):
             data = {HOSTILE: HOSTILE, "case": case}
@@ -340,7 +340,7 @@ def test_outage_is_cleared_with_two_forms(page: Page, invoices: Invoices) -> Non
 def test_incident_with_four_causes_is_cleared_one_cause_at_a_time(page: Page, tmp_path: Path) -> None:
     shop = Checkout(tmp_path)
     shop.cause_incident()
-    with journal.open(shop.location) as j, mounted(j, allow_writes=True) as client:
+    with journal.open(shop.location, create=True) as j, mounted(j, allow_writes=True) as client:
 
         def open_first_effect(cause: str, *, count: int) -> None:
             page.goto(str(client.base_url))
@@ -372,7 +372,7 @@ def test_incident_with_four_causes_is_cleared_one_cause_at_a_time(page: Page, tm
 
 
 def test_unchecked_effect_is_left_out_of_a_resolution(page: Page, tmp_path: Path) -> None:
-    with journal.open(tmp_path / "live") as j:
+    with journal.open(tmp_path / "live", create=True) as j:
         j.store.backup(tmp_path / "copy")
     with journal.open(tmp_path / "copy", grace=0) as j, mounted(j, allow_writes=True) as client:
         j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
@@ -447,7 +447,7 @@ def test_pages_of_a_stuck_order_tell_what_was_sent_and_what_waits(page: Page, tm
         return sum(event.attempts for cursor in j.admin.consumers() for event in cursor.waiting)
 
     retry = journal.Retry(initial=0.01, maximum=0.01, stuck_after=3)
-    with journal.open(tmp_path / "journal", grace=0) as j:
+    with journal.open(tmp_path / "journal", create=True, grace=0) as j:
         j.append("order-7", "placed", op_id="placed")
         with j.consumer("checkout", intents=checkout, start="beginning", concurrency=2, retry=retry):
             wait_until(count_tries)
@@ -475,7 +475,7 @@ def test_pages_of_a_stuck_order_tell_what_was_sent_and_what_waits(page: Page, tm
 
 def test_page_of_an_outage_names_the_provider_until_it_is_back(page: Page, tmp_path: Path) -> None:
     log = RecordingLogger()
-    with journal.open(tmp_path / "journal", logger=log) as j, mounted(j, allow_writes=True) as client:
+    with journal.open(tmp_path / "journal", create=True, logger=log) as j, mounted(j, allow_writes=True) as client:
         airline = Airline(j, log)
         with airline.consumer():
             airline.fail_without_a_streak(*passengers(4), step="payments", trouble=DOWN)
@@ -500,7 +500,7 @@ def test_command_keeps_the_spaces_of_a_name_when_it_is_copied(page: Page, tmp_pa
         for number in range(11):
             tx.append(f"user-{number}", "notified")
 
-    with journal.open(tmp_path / "journal") as j, mounted(j) as client:
+    with journal.open(tmp_path / "journal", create=True) as j, mounted(j) as client:
         j.append("news", "published", op_id="1")
         j.recover(0, stream="news", intents=lambda _: [journal.Execute(notify_all, name="notify  all")])
         page.goto(f"{client.base_url}stream?name=news")

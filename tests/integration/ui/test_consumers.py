@@ -65,7 +65,7 @@ def test_refused_address_is_parked_and_runs_once_it_is_fixed(page: Page, tmp_pat
 @pytest.mark.needs("chromium")
 def test_event_that_ends_the_process_is_parked(page: Page, tmp_path: Path) -> None:
     Exports(tmp_path).exit_in_process(4)
-    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+    with journal.open(tmp_path, create=True) as j, mounted(j, allow_writes=True) as client:
         page.goto(str(client.base_url))
         page.locator(".card", has_text="Stuck consumers").get_by_role("link", name="exports").click()
         expect(page.locator("#heading")).to_contain_text("what ends the process")
@@ -78,7 +78,7 @@ def test_event_that_ends_the_process_is_parked(page: Page, tmp_path: Path) -> No
 @pytest.mark.needs("chromium")
 def test_delay_of_recover_is_shown_and_ended(page: Page, tmp_path: Path) -> None:
     mail = journal.Intent("mail", Stub(journal.RetryAfter(3600), None), idempotent=False)
-    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+    with journal.open(tmp_path, create=True) as j, mounted(j, allow_writes=True) as client:
         j.append("orders", 1, op_id="1")
         j.recover("receipts", intents=lambda _: [mail])
         page.goto(str(client.base_url.join("consumer?name=receipts")))
@@ -93,7 +93,7 @@ def test_delay_of_recover_is_shown_and_ended(page: Page, tmp_path: Path) -> None
 @pytest.mark.parametrize("store", ["lmdb", "postgres"])
 def test_declined_payout_is_paid_once(page: Page, tmp_path: Path, request: pytest.FixtureRequest, store: str) -> None:
     location = tmp_path if store == "lmdb" else request.getfixturevalue("postgres_url")
-    with journal.open(location) as j, mounted(j, allow_writes=True) as client:
+    with journal.open(location, create=True) as j, mounted(j, allow_writes=True) as client:
         payouts = Payouts(j)
         payouts.refuse("ann")
         payouts.closed.clear()
@@ -119,7 +119,7 @@ def test_permanent_failures_are_dismissed_and_resent_alone_and_as_a_group(
     page: Page, tmp_path: Path, request: pytest.FixtureRequest, store: str
 ) -> None:
     location = tmp_path if store == "lmdb" else request.getfixturevalue("postgres_url")
-    with journal.open(location) as j, mounted(j, allow_writes=True) as client:
+    with journal.open(location, create=True) as j, mounted(j, allow_writes=True) as client:
         payouts = Payouts(j)
         for seller in ("s4", "s3", "s2", "s1"):
             payouts.refuse(seller)
@@ -148,7 +148,7 @@ def test_permanent_failures_are_dismissed_and_resent_alone_and_as_a_group(
 @pytest.mark.needs("chromium")
 @pytest.mark.parametrize("resend", [False, True], ids=["no-retry", "failed-retry"])
 def test_unfinished_repair_needs_an_operator_until_it_is_dismissed(page: Page, tmp_path: Path, resend: bool) -> None:
-    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+    with journal.open(tmp_path, create=True) as j, mounted(j, allow_writes=True) as client:
         registry = CollectorRegistry()
         registry.register(JournalCollector(j))
         payouts = Payouts(j)
@@ -172,7 +172,7 @@ def test_unfinished_repair_needs_an_operator_until_it_is_dismissed(page: Page, t
 
 
 def test_old_page_neither_dismisses_a_resolved_event_nor_runs_a_dismissed_one(tmp_path: Path) -> None:
-    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+    with journal.open(tmp_path, create=True) as j, mounted(j, allow_writes=True) as client:
         payouts = Payouts(j)
         event = payouts.refuse("ann")
         payouts.closed.clear()
@@ -190,7 +190,7 @@ def test_old_page_neither_dismisses_a_resolved_event_nor_runs_a_dismissed_one(tm
 
 
 def test_retry_does_not_revive_an_event_that_is_dismissed_just_before_its_commit(tmp_path: Path, races: Races) -> None:
-    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+    with journal.open(tmp_path, create=True) as j, mounted(j, allow_writes=True) as client:
         payouts = Payouts(j)
         event = payouts.refuse("ann")
         payouts.closed.clear()
@@ -226,7 +226,7 @@ def test_event_that_cannot_be_decoded_is_parked(page: Page, tmp_path: Path) -> N
 def test_hung_effect_names_its_process_and_is_resolved_after_a_restart(page: Page, tmp_path: Path) -> None:
     receipts = Receipts(tmp_path)
     receipts.order("ann")
-    with receipts.hanging() as pid, journal.open(tmp_path) as j, stuck_consumer(page, j):
+    with receipts.hanging() as pid, journal.open(tmp_path, create=True) as j, stuck_consumer(page, j):
         expect(page.locator("#process")).to_contain_text(f":{pid}")
         expect(page.locator("#actions")).to_be_hidden()
     with receipts.running() as j, stuck_consumer(page, j):
@@ -243,7 +243,7 @@ def test_hung_effect_names_its_process_and_is_resolved_after_a_restart(page: Pag
 def test_abandoned_cursor_with_a_hostile_name_is_moved_and_deleted_on_a_phone(page: Page, tmp_path: Path) -> None:
     Receipts(tmp_path, f"receipts\n{HOSTILE}").abandon()
     page.set_viewport_size({"width": 360, "height": 740})
-    with journal.open(tmp_path) as j, stuck_consumer(page, j):
+    with journal.open(tmp_path, create=True) as j, stuck_consumer(page, j):
         assert (page.evaluate("document.documentElement.scrollWidth"), page.locator("[data-evil]").count()) == (360, 0)
         page.get_by_label("Continue after").fill("end")
         page.get_by_role("button", name="Preview the move").click()
@@ -264,7 +264,7 @@ def test_cursor_of_recover_offers_a_park_and_promises_no_retry(page: Page, tmp_p
     receipts.order(7, "ann")
     with pytest.raises(journal.JournalError):
         receipts.recover()
-    with journal.open(tmp_path) as j, stuck_consumer(page, j):
+    with journal.open(tmp_path, create=True) as j, stuck_consumer(page, j):
         expect(page.locator("#process")).to_have_text("Any that calls recover()")
         expect(page.get_by_label("Retry now")).to_have_count(0)
         page.get_by_label("Park the event").check()
@@ -280,7 +280,7 @@ def test_forms_refuse_another_origin_a_missing_reason_and_a_second_submission(tm
     receipts.order("gone", "ann")
     with receipts.running() as j:
         wait_until_stuck(j, "failed")
-    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+    with journal.open(tmp_path, create=True) as j, mounted(j, allow_writes=True) as client:
 
         def check(url: str, **fields: object) -> None:
             form = fields | {"reason": "ticket 47"}
@@ -301,7 +301,7 @@ def test_stuck_consumer_that_retries_by_itself_shows_its_next_attempt(tmp_path: 
     noon = int(datetime(2030, 1, 1, 12, tzinfo=UTC).timestamp()) * 10**9
     retry = journal.Retry(stuck_after=1, initial=600, maximum=600, jitter=False)
     mail = journal.Intent("mail", Stub(journal.NotPerformed("down")), idempotent=False)
-    with journal.open(tmp_path, clock=lambda: noon) as j, mounted(j) as client:
+    with journal.open(tmp_path, create=True, clock=lambda: noon) as j, mounted(j) as client:
         j.append("orders", 1, op_id="1")
         with j.consumer("receipts", intents=lambda _: [mail], start="beginning", retry=retry):
             wait_until_stuck(j, "failed")
@@ -314,7 +314,7 @@ def test_stuck_consumer_that_retries_by_itself_shows_its_next_attempt(tmp_path: 
 
 
 def test_page_promises_no_repeat_if_the_event_is_gone(tmp_path: Path) -> None:
-    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+    with journal.open(tmp_path, create=True) as j, mounted(j, allow_writes=True) as client:
         j.store.compact("sales", Payouts(j).refuse("ann").position)
         (refused,) = j.effects(phase="failed")
 
@@ -326,7 +326,7 @@ def test_page_promises_no_repeat_if_the_event_is_gone(tmp_path: Path) -> None:
 
 
 def test_waiting_retries_name_the_failed_one(tmp_path: Path) -> None:
-    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+    with journal.open(tmp_path, create=True) as j, mounted(j, allow_writes=True) as client:
         ann = Payouts(j).fail_retries("ann", "bob", "cy")
 
         text = client.get("consumer", params={"name": "payouts"}).text
@@ -342,7 +342,7 @@ def test_overview_reports_a_run_of_permanent_failures_and_an_old_park(page: Page
         return [journal.Intent(event.effect_key("mail"), refuse, idempotent=False, permanent=(PermissionError,))]
 
     clock = ManualClock()
-    with journal.open(tmp_path, clock=clock) as j, mounted(j) as client:
+    with journal.open(tmp_path, create=True, clock=clock) as j, mounted(j) as client:
         j.append_all("orders", [(str(number), number) for number in range(10)])
         j.recover("receipts", intents=intents)
         event = j.append("orders", 10, op_id="10")
@@ -358,7 +358,7 @@ def test_overview_reports_a_run_of_permanent_failures_and_an_old_park(page: Page
 
 @pytest.mark.needs("chromium")
 def test_consumer_is_paused_and_resumed(page: Page, tmp_path: Path) -> None:
-    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+    with journal.open(tmp_path, create=True) as j, mounted(j, allow_writes=True) as client:
         tenants = Tenants(j)
         with tenants.running():
             tenants.check_flowing()
@@ -378,7 +378,7 @@ def test_consumer_is_paused_and_resumed(page: Page, tmp_path: Path) -> None:
 
 @pytest.mark.needs("chromium")
 def test_one_of_a_thousand_blocked_streams_is_resolved_and_another_is_resent(page: Page, tmp_path: Path) -> None:
-    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+    with journal.open(tmp_path, create=True) as j, mounted(j, allow_writes=True) as client:
         tenants = Tenants(j)
         tenants.block(998)
         tenants.lose_answers("ann")
@@ -427,7 +427,7 @@ def test_one_of_a_thousand_blocked_streams_is_resolved_and_another_is_resent(pag
 
 @pytest.mark.needs("chromium")
 def test_cancelled_order_is_resent_only_if_the_operator_allows_it(page: Page, tmp_path: Path) -> None:
-    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+    with journal.open(tmp_path, create=True) as j, mounted(j, allow_writes=True) as client:
         tenants = Tenants(j)
         tenants.errors["ann-order"] = ExpiredError()
         tenants.append("ann-order")
@@ -458,7 +458,7 @@ def test_forms_for_one_stream_leave_the_others_alone(tmp_path: Path) -> None:
         query = {"name": "hooks", "stream": stream or ""}
         return client.post(path, params=query, data=form).status_code
 
-    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+    with journal.open(tmp_path, create=True) as j, mounted(j, allow_writes=True) as client:
         tenants = Tenants(j)
         tenants.errors |= dict.fromkeys(["ann", "bob", "cyd"], journal.RetryAfter(DAY)) | {HOSTILE: TimeoutError()}
         tenants.append("ann-1", "bob-1", "cyd-1", f"{HOSTILE}-1")
@@ -489,7 +489,7 @@ def test_overview_shows_a_hung_effect_that_has_no_consumer(tmp_path: Path) -> No
 
     clock = ManualClock()
     pages: list[str] = []
-    with journal.open(tmp_path, clock=clock) as j, mounted(j) as client:
+    with journal.open(tmp_path, create=True, clock=clock) as j, mounted(j) as client:
         j.effect("charge", run=hang)
         pages.append(client.get("").text)
 
@@ -497,7 +497,7 @@ def test_overview_shows_a_hung_effect_that_has_no_consumer(tmp_path: Path) -> No
 
 
 def test_forecast_names_a_failed_retry_only_for_its_own_stream(tmp_path: Path) -> None:
-    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+    with journal.open(tmp_path, create=True) as j, mounted(j, allow_writes=True) as client:
         tenants = Tenants(j)
         tenants.errors |= {"ann": ExpiredError(), "bob": ExpiredError()}
         tenants.append("ann-1", "bob-1", "ann-2")

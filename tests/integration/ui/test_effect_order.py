@@ -25,7 +25,7 @@ def test_effects_of_an_event_are_shown_in_order_with_the_keys_that_they_sent(tmp
     def intents(event: Committed) -> list[Intent]:
         return [Intent(event.effect_key(action), send, idempotent=False) for action in ACTIONS]
 
-    with journal.open(tmp_path / "shop") as j, mounted(j) as client:
+    with journal.open(tmp_path / "shop", create=True) as j, mounted(j) as client:
         key = json.dumps(j.append("orders", 7, op_id="7").effect_key("charge"))
         j.recover("orders", intents=intents)
         effect_page = client.get("effect", params={"key": key}).text

@@ -25,7 +25,7 @@ def add_healthy_consumers(j: journal.Journal, count: int) -> None:
 def test_declined_payment_is_on_the_overview_of_thirty_consumers(
     page: Page, new_journal_location: Callable[[], str]
 ) -> None:
-    with journal.open(new_journal_location()) as j, mounted(j) as client:
+    with journal.open(new_journal_location(), create=True) as j, mounted(j) as client:
         event = Payouts(j).refuse("ann")
         add_healthy_consumers(j, 29)
 
@@ -47,7 +47,7 @@ def test_declined_payment_is_on_the_overview_of_thirty_consumers(
 
 
 def test_troubled_consumer_is_on_the_first_page_whatever_its_name(tmp_path: Path) -> None:
-    with journal.open(tmp_path) as j, mounted(j) as client:
+    with journal.open(tmp_path, create=True) as j, mounted(j) as client:
         Payouts(j).refuse("ann")
         add_healthy_consumers(j, 51)
 
@@ -59,7 +59,7 @@ def test_troubled_consumer_is_on_the_first_page_whatever_its_name(tmp_path: Path
 
 @pytest.mark.needs("chromium")
 def test_reference_of_the_bank_leads_to_its_effect(page: Page, new_journal_location: Callable[[], str]) -> None:
-    with journal.open(new_journal_location()) as j, mounted(j) as client:
+    with journal.open(new_journal_location(), create=True) as j, mounted(j) as client:
         j.effect(("wage", "ann"), run=Stub({"reference": "TR-88213"}))
         j.effect(("wage", "bob"), run=Stub({"reference": "TR-882130"}))
 
@@ -81,7 +81,7 @@ def test_search_that_stops_early_prints_the_command_that_finds_the_rest(
 ) -> None:
     monkeypatch.setattr("journal.ui.pages._SEARCHED_BYTES_MAX", 3_000)
     location = new_journal_location()
-    with journal.open(location) as j, mounted(j) as client:
+    with journal.open(location, create=True) as j, mounted(j) as client:
         for number in range(40):
             j.effect(("wage", number), run=Stub(f"it's TR {number}"))
         text = client.get("/search", params={"q": "it's TR 39"}).text

@@ -15,7 +15,7 @@ from tests.support.cli import json_logger
 def restored(tmp_path: Path) -> Iterator[Journal]:
     """Yield a journal that holds a complete stream, an incomplete one and a consumer."""
     log = tmp_path / "old.log"
-    with journal.open(tmp_path / "live", logger=json_logger(log)) as j:
+    with journal.open(tmp_path / "live", create=True, logger=json_logger(log)) as j:
         j.recover("mails", intents=lambda _: [], start="end")
         j.store.backup(tmp_path / "copy")
         j.append("ann", 1, op_id="1")

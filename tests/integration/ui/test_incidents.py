@@ -116,7 +116,7 @@ def test_form_resolves_only_the_selected_effects_of_its_own_list(invoices: Invoi
 
 def test_effect_that_is_running_or_has_succeeded_cannot_be_resent(tmp_path: Path) -> None:
     forms = []
-    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+    with journal.open(tmp_path, create=True) as j, mounted(j, allow_writes=True) as client:
 
         def send() -> str:
             forms.append(Form(client, 'effect?key="mail"'))
@@ -162,7 +162,7 @@ def test_logged_successes_are_passed_with_a_form(tmp_path: Path) -> None:
 
 
 def test_window_is_shown_and_found_results_are_accepted(tmp_path: Path) -> None:
-    with journal.open(tmp_path / "live") as j:
+    with journal.open(tmp_path / "live", create=True) as j:
         j.store.backup(tmp_path / "copy")
     with journal.open(tmp_path / "copy", grace=0) as j, mounted(j, allow_writes=True) as client:
         j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
@@ -182,9 +182,9 @@ def test_window_is_shown_and_found_results_are_accepted(tmp_path: Path) -> None:
 
 
 def test_interrupted_direct_call_is_listed_and_resolved(tmp_path: Path) -> None:
-    script = "import os, sys, journal; journal.open(sys.argv[1]).run_effect('mail', lambda: os._exit(9))"
+    script = "import os, sys, journal; journal.open(sys.argv[1], create=True).run_effect('mail', lambda: os._exit(9))"
     assert subprocess.run([sys.executable, "-c", script, tmp_path], check=False).returncode == 9
-    with journal.open(tmp_path) as j, mounted(j, allow_writes=True) as client:
+    with journal.open(tmp_path, create=True) as j, mounted(j, allow_writes=True) as client:
         for path in ("", "effects", "effects?all=1", 'effect?key="mail"'):
             page = client.get(path).text
             assert ("was interrupted" in page, JARGON.findall(page)) == (True, []), path

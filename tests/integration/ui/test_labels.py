@@ -82,7 +82,7 @@ def location(request: pytest.FixtureRequest, tmp_path: Path) -> str:
 @pytest.fixture
 def j(location: str) -> Iterator[Journal]:
     clock = ManualClock()
-    with journal.open(location, events=Requested | WentLive | Expired, clock=clock) as opened:
+    with journal.open(location, create=True, events=Requested | WentLive | Expired, clock=clock) as opened:
         rent_machine(opened, clock)
         yield opened
 

@@ -70,7 +70,7 @@ def fail_payout(payouts: Payouts, state: str) -> Committed:
 
 def answer_command(location: Path | str, key: journal.Key, answer: str) -> list[object]:
     """Return the command for the effect's current position."""
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         record = j.get_effect(key)
     assert record
     return ["resolve", location, json.dumps(key), *ANSWERS[answer], "--at", record.position, "--reason", "checked"]
@@ -78,7 +78,7 @@ def answer_command(location: Path | str, key: journal.Key, answer: str) -> list[
 
 def answer_twice(location: Path | str, key: journal.Key, answer: str) -> str:
     """Return what the command has promised, and check that the page and the dry run agree."""
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         site = create_app(j, authorize=lambda _: "ana", allow_writes=True)
         text = TestClient(site, base_url="http://localhost").get("/effect", params={"key": json.dumps(key)}).text
     labels = dict(re.findall(r'name="action" value="([\w-]+)" required>\s*(.*)', html.unescape(text)))
@@ -102,7 +102,7 @@ def answer_twice(location: Path | str, key: journal.Key, answer: str) -> str:
 @pytest.mark.parametrize("answer", ANSWERS)
 @pytest.mark.parametrize("state", SENT_BY_CONSUMER)
 def test_consumer_sends_what_the_label_says(location: Path | str, state: str, answer: str) -> None:
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         key = fail_payout(Payouts(j), state).effect_key("pay")
 
     promise = answer_twice(location, key, answer)
@@ -123,7 +123,7 @@ def test_consumer_sends_what_the_label_says(location: Path | str, state: str, an
 
 
 def test_later_events_are_shown_before_a_resend(location: Path | str) -> None:
-    with journal.open(location) as j, mounted(j, allow_writes=True) as client:
+    with journal.open(location, create=True) as j, mounted(j, allow_writes=True) as client:
         key = Payouts(j).refuse("ann").effect_key("pay")
         j.append("other", "unrelated", op_id="unrelated")
         assert "later event" not in client.get("effect", params={"key": json.dumps(key)}).text
@@ -139,7 +139,7 @@ def test_later_events_are_shown_before_a_resend(location: Path | str) -> None:
 
 
 def test_resolution_for_a_failed_retry_counts_those_that_wait(location: Path | str) -> None:
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         key = Payouts(j).fail_retries("ann", "bob", "cy").effect_key("pay")
 
     assert "blocks 2 queued events" in run(*answer_command(location, key, "accepted")).stderr
@@ -176,7 +176,7 @@ def give_wrong_result(j: journal.Journal) -> None:
 
 
 def test_wrong_result_is_corrected_by_a_command_with_its_position(location: Path | str) -> None:
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         give_wrong_result(j)
     command = ["resolve", location, "create", "--accepted", '{"id": "vm-28"}', "--reason", "typo"]
 
@@ -190,7 +190,7 @@ def test_wrong_result_is_corrected_by_a_command_with_its_position(location: Path
 
 @pytest.mark.needs("chromium")
 def test_wrong_result_is_corrected_in_the_form(page: Page, location: Path | str) -> None:
-    with journal.open(location) as j, mounted(j, allow_writes=True) as client:
+    with journal.open(location, create=True) as j, mounted(j, allow_writes=True) as client:
         give_wrong_result(j)
 
         page.goto(f'{client.base_url}effect?key="create"')

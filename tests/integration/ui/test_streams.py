@@ -25,7 +25,7 @@ from tests.support.threads import BackgroundCall
 
 @pytest.fixture
 def j(tmp_path: Path) -> Iterator[Journal]:
-    with journal.open(tmp_path / "journal") as opened:
+    with journal.open(tmp_path / "journal", create=True) as opened:
         yield opened
 
 
@@ -39,7 +39,7 @@ def find_on_pages(client: httpx.Client, path: str, pattern: str) -> list[list[st
 
 def test_pages_show_nothing_of_forgotten_events_and_streams(tmp_path: Path) -> None:
     clock = Clock()
-    with journal.open(tmp_path / "journal", clock=clock) as j, mounted(j) as client:
+    with journal.open(tmp_path / "journal", create=True, clock=clock) as j, mounted(j) as client:
         for name in ("order-deleted", "order-emptied"):
             j.save_cursor("mail", j.append(name, 1, op_id="old-id").position)
             clock.advance(2 * 10**9)
@@ -278,7 +278,7 @@ class Cancelled:
 
 @pytest.mark.needs("chromium")
 def test_pages_show_an_event_by_its_type_and_fields(page: Page, tmp_path: Path) -> None:
-    with journal.open(tmp_path / "journal", events=Placed | Cancelled) as j, mounted(j) as client:
+    with journal.open(tmp_path / "journal", create=True, events=Placed | Cancelled) as j, mounted(j) as client:
         j.append("order", Placed(5), op_id="request-0")
         cancelled = j.append("order", Cancelled("sold out"), op_id="request-1")
         j.effect(cancelled.effect_key("mail"), run=lambda: None)

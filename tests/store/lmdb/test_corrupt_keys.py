@@ -32,7 +32,7 @@ NEW_KEYS = [f"{letter}-new" for letter in "amz"]
 
 def create(path: Path, rng: random.Random) -> None:
     """Fill a journal with a random number of rows of random sizes. The larger ones need branch pages."""
-    with journal.open(path, logger=RecordingLogger()) as j:
+    with journal.open(path, create=True, logger=RecordingLogger()) as j:
         for number in range(rng.choice([0, 1, 3, 8])):
             j.save_cursor(f"cursor-{number}", 0)
         width = rng.choice([1, 8, 100])
@@ -126,7 +126,7 @@ def test_write_beside_a_flipped_key_is_refused_or_right(tmp_path: Path, count: i
     """The keys are so dense that a flipped one often equals another, or the one that is written."""
     keys = [META + b"key" + bytes([number]) + bytes(padding) for number in range(2 * count + 1)]
     stored = {key: with_checksum(key, bytes(8)) for key in keys[1::2]}
-    journal.open(tmp_path, logger=RecordingLogger()).close()
+    journal.open(tmp_path, create=True, logger=RecordingLogger()).close()
     file = tmp_path / "data.mdb"
     with environment.open_private(str(file), readonly=False) as private:
         private.run(reader.Snapshot.put_rows, stored.items(), write=True)
@@ -151,7 +151,7 @@ def test_write_beside_a_flipped_key_is_refused_or_right(tmp_path: Path, count: i
 
 def test_record_is_not_written_again_beside_a_corrupt_one(tmp_path: Path) -> None:
     """A compaction deletes a record and inserts it again, which could put it on the wrong side of a flipped key."""
-    with journal.open(tmp_path, logger=RecordingLogger()) as j:
+    with journal.open(tmp_path, create=True, logger=RecordingLogger()) as j:
         j.append_all("orders", [("1", 1), ("2", 2)])
     rows = read_rows(tmp_path)
     flip(tmp_path, log_key(1) + rows[log_key(1)], 8 + 1)  # Its value is corrupt, so its key cannot be trusted either.
@@ -174,7 +174,7 @@ def test_consumer_whose_pause_has_a_corrupt_key_sends_nothing(tmp_path: Path, st
     def mails(event: journal.Committed) -> list[journal.Intent]:
         return [journal.Intent(event.effect_key("mail"), run=partial(sent.append, event.op_id), idempotent=False)]
 
-    with journal.open(tmp_path, logger=RecordingLogger()) as j:
+    with journal.open(tmp_path, create=True, logger=RecordingLogger()) as j:
         for number in range(cursors):
             j.save_cursor(f"cursor-{number}", 0)
         j.recover("mail", intents=mails, start="beginning")
@@ -203,7 +203,7 @@ def test_consumer_whose_pause_has_a_corrupt_key_sends_nothing(tmp_path: Path, st
 def test_not_even_an_owner_is_inserted_beside_a_row_whose_table_is_lost(tmp_path: Path, start: bytes) -> None:
     key = CURSOR_ACTIONS + b"\x04mail"
     row = key + with_checksum(key, bytes(8))
-    journal.open(tmp_path, logger=RecordingLogger()).close()
+    journal.open(tmp_path, create=True, logger=RecordingLogger()).close()
     file = tmp_path / "data.mdb"
     with environment.open_private(str(file), readonly=False) as private:
         private.run(reader.Snapshot.put, key, bytes(8), write=True)

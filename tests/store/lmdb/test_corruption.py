@@ -96,7 +96,7 @@ def test_flipped_byte_is_detected_and_never_hides_a_row(golden: Path, offset: in
 def test_corrupt_edge_of_a_table_never_makes_an_effect_run_again(
     path: Path, table: bytes, index: int, offset: int, mask: int
 ) -> None:
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         for name in "abc":  # With these rows, LMDB's search for a new effect meets the first key of the log.
             j.save_cursor(name, 0)
         for name in "abyz":
@@ -279,7 +279,7 @@ def test_death_of_the_subprocess_is_never_a_clean_result(
 @pytest.mark.parametrize("offset, mask", [(1, 0xFF), (2, 1), (-1, 1)])
 def test_effects_raises_for_a_corrupt_index_row(tmp_path: Path, index: int, offset: int, mask: int) -> None:
     keys = ["a", "b", "c"]
-    with journal.open(tmp_path) as j:
+    with journal.open(tmp_path, create=True) as j:
         for key in keys:
             accept(j, key)
     rows = [name + value for name, value in read_rows(tmp_path).items() if name.startswith(EFFECTS)]

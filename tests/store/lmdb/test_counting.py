@@ -14,7 +14,7 @@ def test_count_is_exact_wherever_a_page_ends(tmp_path: Path, monkeypatch: pytest
     monkeypatch.setattr("journal._backends.lmdb.store._COUNTED_ROWS", 4)
     prefixes = [META + b"x", META + b"y"]
 
-    with journal.open(tmp_path) as j:
+    with journal.open(tmp_path, create=True) as j:
         commit(j, rows=[(prefix + bytes([number]), b"1") for prefix in prefixes for number in range(count)])
 
         assert [j._store.count(prefix) for prefix in prefixes] == [count, count]

@@ -92,7 +92,7 @@ def test_older_format_is_rejected_untouched(golden: Path, tmp_path: Path) -> Non
 @pytest.mark.slow
 def test_effect_takes_at_most_450_bytes(path: Path) -> None:
     generator = random.Random(0)
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         sizes = []
         for count in (500, 2_000):
             for _ in range(count):

@@ -19,7 +19,7 @@ import os, signal, sys, journal
 from journal._backends.lmdb.headroom import Headroom
 
 Headroom.admit = lambda *_: os.kill(os.getpid(), getattr(signal, "SIGKILL", 77))
-journal.open(sys.argv[1]).append("s", 1, op_id="lost")
+journal.open(sys.argv[1], create=True).append("s", 1, op_id="lost")
 """
 
 

@@ -78,7 +78,7 @@ def test_reader_slots_of_a_dead_process_are_reclaimed(path: Path, then: str) -> 
                 readers.append(env.begin())
         return readers
 
-    with journal.open(path) as j:
+    with journal.open(path, create=True) as j:
         in_child(take_all_slots)
         if then == "open":
             in_child(lambda: journal.open(path, wait_timeout=0.1).append("s", 1, op_id="1"))

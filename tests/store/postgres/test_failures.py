@@ -19,7 +19,7 @@ pytestmark = pytest.mark.postgres
 
 
 def test_corrupt_event_ends_its_page_and_fails_the_next(postgres_url: str) -> None:
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         first = j.append("orders", "intact", op_id="1")
         j.append("orders", "right", op_id="2")
         j.append("orders", "intact", op_id="3")
@@ -38,7 +38,7 @@ def test_read_that_was_queued_during_an_outage_is_not_sent(postgres_url: str, mo
     monkeypatch.setattr("journal._runtime.handle._READ_THREADS_MAX", 1)
 
     async def main() -> None:
-        async with journal.open_async(postgres_url) as a:
+        async with journal.open_async(postgres_url, create=True) as a:
             monkeypatch.setattr(a._handle, "wait_timeout", 0)
             outage = BlockingStub(JournalUnavailableError("journal", "no answer"))
             first = asyncio.create_task(a._handle.read_async(outage, is_long=False))
@@ -70,7 +70,7 @@ def test_withdrawal_is_recorded_late_if_another_host_has_settled_the_intent(post
         async def run() -> None:
             asyncio.get_running_loop().call_soon(recovery.cancel)
 
-        async with journal.open_async(postgres_url) as a:
+        async with journal.open_async(postgres_url, create=True) as a:
             await a.append("orders", 1, op_id="1")
             recovery = asyncio.create_task(a.recover(0, intents=lambda _: [Intent("a", run), Intent("b", unused())]))
             await asyncio.wait([recovery])

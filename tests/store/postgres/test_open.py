@@ -78,7 +78,7 @@ def test_missing_extra_is_named() -> None:
     assert PASSWORD not in output
 
 
-@pytest.mark.parametrize("options", [{"create": False}, {"readonly": True}])
+@pytest.mark.parametrize("options", [{}, {"readonly": True}])
 def test_missing_journal_is_not_created(postgres_url: str, options: Any) -> None:
     assert_rejected(postgres_url, FileNotFoundError, "does not contain a journal", **options)
     assert not has_schema(postgres_url)
@@ -97,7 +97,7 @@ def test_schema_with_other_tables_is_rejected(postgres_url: str) -> None:
 
 @pytest.mark.slow
 def test_newer_schema_is_rejected_once_it_drops_this_version(postgres_url: str) -> None:
-    journal.open(postgres_url).close()
+    journal.open(postgres_url, create=True).close()
     sql(postgres_url, "UPDATE header SET schema_version = schema_version + 1")
 
     with journal.open(postgres_url) as j:
@@ -139,7 +139,7 @@ def test_roles_need_a_password_and_privileges(new_cluster: Callable[..., Cluster
     sql(admin, "CREATE SCHEMA own AUTHORIZATION service; REVOKE ALL ON FUNCTION pg_control_system FROM PUBLIC")
     own = with_schema(url, "own")
     assert_rejected(own, PermissionError, "add failover=unchecked to the URL")
-    with journal.open(f"{own}&failover=unchecked") as j:
+    with journal.open(f"{own}&failover=unchecked", create=True) as j:
         accept(j, "k")
 
 
@@ -152,7 +152,7 @@ def test_server_without_fsync_is_rejected_unless_that_is_unchecked(
     assert_rejected(url, JournalUnavailableError, "Set fsync=on, or add fsync=unchecked")
     assert not has_schema(url)
 
-    with journal.open(f"{url}?fsync=unchecked") as j:
+    with journal.open(f"{url}?fsync=unchecked", create=True) as j:
         accept(j, "k")
         j.store.backup(tmp_path / "backup")
     assert_rejected(url, JournalUnavailableError, "fsync=off")
@@ -167,7 +167,10 @@ def test_server_without_fsync_is_rejected_unless_that_is_unchecked(
 @pytest.mark.slow
 def test_open_journal_stops_writing_if_fsync_is_turned_off(new_cluster: Callable[..., Cluster]) -> None:
     url = new_cluster().url
-    with journal.open(url, wait_timeout=0) as j, journal.open(f"{url}?schema=other&fsync=unchecked") as unchecked:
+    with (
+        journal.open(url, create=True, wait_timeout=0) as j,
+        journal.open(f"{url}?schema=other&fsync=unchecked", create=True) as unchecked,
+    ):
         sql(url, "ALTER SYSTEM SET fsync = off")
         sql(url, "SELECT pg_reload_conf()")
         wait_until(lambda: sql(url, "SHOW fsync") == [("off",)])
@@ -181,7 +184,7 @@ def test_open_journal_stops_writing_if_fsync_is_turned_off(new_cluster: Callable
 def test_standby_is_read_only_until_promoted_and_then_restored(new_cluster: Callable[..., Cluster]) -> None:
     primary = new_cluster()
     for schema in ("journal", "other"):
-        with journal.open(with_schema(primary.url, schema)) as j:
+        with journal.open(with_schema(primary.url, schema), create=True) as j:
             accept(j, "k")
     standby = new_cluster(standby_of=primary)
 
@@ -198,7 +201,7 @@ def test_standby_is_read_only_until_promoted_and_then_restored(new_cluster: Call
 @pytest.mark.slow
 def test_simultaneous_first_opens_create_one_journal(postgres_url: str) -> None:
     def open_one(_: int) -> tuple[str, object]:
-        with journal.open(postgres_url) as j:
+        with journal.open(postgres_url, create=True) as j:
             return j.journal_id, j.admin.restored()
 
     with ThreadPoolExecutor(4) as pool:
@@ -215,12 +218,12 @@ def test_migrate_and_its_script_create_a_journal(new_postgres_url: Callable[[], 
     sql(scripted, schema.migration_sql(import_postgres("url").parse_url(scripted)))
 
     for url in (direct, scripted):
-        journal.open(url, create=False).close()
+        journal.open(url).close()
 
 
 @pytest.mark.slow
 def test_script_does_not_change_an_existing_journal(postgres_url: str) -> None:
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         j.append("orders", "book", op_id="1")
     script = run("store", "migrate", postgres_url, "--sql").stdout
 
@@ -239,14 +242,14 @@ def test_connection_factory_is_used_again_after_a_disconnect(postgres_url: str) 
         backends.append(connection.info.backend_pid)
         return connection
 
-    with journal.open(with_schema("postgresql://", postgres_url.rpartition("=")[2]), connect=factory) as j:
+    with journal.open(with_schema("postgresql://", postgres_url.rpartition("=")[2]), create=True, connect=factory) as j:
         sql(postgres_url, "SELECT pg_terminate_backend(pid, 10000) FROM unnest(%s::integer[]) AS pid", backends)
         assert j.append("s", 1, op_id="1").position == 1
 
 
 @pytest.mark.slow
 def test_times_come_from_the_server_unless_a_clock_is_given(postgres_url: str) -> None:
-    with journal.open(postgres_url, clock=lambda: 7) as j:
+    with journal.open(postgres_url, create=True, clock=lambda: 7) as j:
         j.append("s", 1, op_id="1")
     tomorrow = time.time_ns() + 86_400 * 10**9
     sql(postgres_url, f"CREATE OR REPLACE FUNCTION clock() RETURNS bigint RETURN {tomorrow}")
@@ -257,7 +260,7 @@ def test_times_come_from_the_server_unless_a_clock_is_given(postgres_url: str) -
 
 
 def test_creation_is_logged_once_without_the_password(postgres_url: str, caplog: pytest.LogCaptureFixture) -> None:
-    with journal.open(f"{postgres_url}&sslpassword={PASSWORD}") as j:
+    with journal.open(f"{postgres_url}&sslpassword={PASSWORD}", create=True) as j:
         journal.open(postgres_url).close()
 
         (record,) = caplog.records

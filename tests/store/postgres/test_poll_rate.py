@@ -25,7 +25,7 @@ def polls_faster(j: Journal) -> bool:
 
 
 def test_only_a_commit_of_another_handle_speeds_up_the_polls(postgres_url: str) -> None:
-    with journal.open(postgres_url) as j, journal.open(postgres_url) as other:
+    with journal.open(postgres_url, create=True) as j, journal.open(postgres_url, create=True) as other:
         j.append("orders", "placed", op_id="1")
         poll_for_first_event(j)
         assert not polls_faster(j)
@@ -38,7 +38,7 @@ def test_only_a_commit_of_another_handle_speeds_up_the_polls(postgres_url: str) 
 def test_own_commit_that_a_poll_finds_before_it_returns_does_not_speed_up_the_polls(
     postgres_url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         store: Any = j._store
         send = store.session.send
 

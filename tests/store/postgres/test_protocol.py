@@ -48,7 +48,7 @@ Open = Callable[..., Any]
 @pytest.fixture
 def open_journal(postgres_url: str) -> Iterator[Open]:
     with contextlib.ExitStack() as stack:
-        yield lambda **options: stack.enter_context(journal.open(postgres_url, grace=0, **options))
+        yield lambda **options: stack.enter_context(journal.open(postgres_url, create=True, grace=0, **options))
 
 
 def test_round_trips(open_journal: Open, network: Network) -> None:

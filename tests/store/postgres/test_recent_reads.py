@@ -262,7 +262,7 @@ def is_same(question: Any, answer: bytes, result: bytes) -> bool:
 
 
 def run_history(url: str, seed: int) -> History:
-    with journal.open(url, state=LENGTH) as j, journal.open(url, state=LENGTH) as other:
+    with journal.open(url, create=True, state=LENGTH) as j, journal.open(url, state=LENGTH) as other:
         history = History(url, j, other, seed)
         history.run(rounds=3)
     return history
@@ -308,7 +308,7 @@ def size_of(copy: Any) -> int:
 
 
 def test_copy_stays_small_under_a_backlog_with_many_consumers(postgres_url: str, recent: Any) -> None:
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         store: Any = j._store
         reads = store._recent
         sizes = []
@@ -335,7 +335,7 @@ def test_copy_is_dropped_when_its_ranges_fill_up(
     postgres_url: str, recent: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(recent, "_ROWS_MAX", 5)
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         store: Any = j._store
         store._recent.read([query("get", keys=[cursor_key("mail")]), scan("scan", CURSORS, 8)])
         row_counts = []

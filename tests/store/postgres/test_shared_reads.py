@@ -40,7 +40,7 @@ def watch_reads(postgres_url: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[
                 reads.on_reply.pop(0)()
         return reply
 
-    with journal.open(postgres_url) as j:
+    with journal.open(postgres_url, create=True) as j:
         reads = Reads(j)
         monkeypatch.setattr(session.ServerSession, "send", intercept)
         yield reads

@@ -31,7 +31,7 @@ def settle(j: journal.Journal, workspace: Workspace, number: int) -> bool:
 
 
 def run_effects(workspace: Workspace) -> None:
-    with journal.open(workspace.path) as j:
+    with journal.open(workspace.path, create=True) as j:
         send_to_parent("ready")
         while True:
             number = random.randrange(KEYS)
@@ -42,7 +42,7 @@ def run_effects(workspace: Workspace) -> None:
 
 def prune(workspace: Workspace) -> None:
     """Prune in a loop. One dedicated key is pruned first, so that every run prunes something."""
-    with journal.open(workspace.path) as j:
+    with journal.open(workspace.path, create=True) as j:
         settle(j, workspace, KEYS)
         j.store.prune_effects(older_than=timedelta(0))
         send_to_parent("ready")
@@ -52,7 +52,7 @@ def prune(workspace: Workspace) -> None:
 
 def check(workspace: Workspace) -> list[bool]:
     """Call every key again and check the delivery counts. Return whether each key was pruned."""
-    with journal.open(workspace.path) as j:
+    with journal.open(workspace.path, create=True) as j:
         assert list(j.store.verify()) == []
         operations = {committed.op_id: committed.position for committed in j.read()}
         for acknowledged in workspace.acknowledged("append"):

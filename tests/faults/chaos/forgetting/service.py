@@ -48,7 +48,7 @@ SUM_OF_SEQUENCES = Reducer(
 
 
 def open_journal(location: str) -> Journal:
-    return journal.open(location, state=SUM_OF_SEQUENCES, grace=0.1, logger=RecordingLogger())
+    return journal.open(location, create=True, state=SUM_OF_SEQUENCES, grace=0.1, logger=RecordingLogger())
 
 
 def check_state(j: Journal, stream: str) -> None:

@@ -102,7 +102,7 @@ class Campaign:
         weights = UNRELIABLE if bug in BUGS else WEIGHTS  # These bugs show only after a failure.
         self._provider.conditions = RandomConditions(supervisor.new_rng(), weights)
         if supervisor.server is not None:
-            journal.open(site.location).close()
+            journal.open(site.location, create=True).close()
             sql(supervisor.server.primary.url, f"UPDATE header SET silent_after = '{SILENCE} seconds'")
         if site.mirror:
             site.mirror.mkdir()

@@ -81,7 +81,7 @@ def redeem_without_the_tag(site: ShopSite, name: str) -> None:
     """Append in a process of a release that lacks the tag. The commands that follow must build it again."""
 
     def redeem() -> None:
-        with journal.open(site.location, events=service.EVENTS, logger=FileLogger(site)) as old:
+        with journal.open(site.location, create=True, events=service.EVENTS, logger=FileLogger(site)) as old:
             coupons.redeem_first(old, name)
 
     patiently(redeem)

@@ -47,7 +47,7 @@ class Service:
 
     def serve(self, slot: int, *, has_consumer: bool) -> None:
         signal.signal(signal.SIGTERM, self._request_stop)
-        open_journal = partial(journal.open, self._site.location, grace=0.1, logger=RecordingLogger())
+        open_journal = partial(journal.open, self._site.location, create=True, grace=0.1, logger=RecordingLogger())
         # The journal closes first, so that it has to stop a running call of `recover`.
         with ThreadPoolExecutor() as threads, self._retry(open_journal) as j, contextlib.ExitStack() as stack:
             if has_consumer:

@@ -99,7 +99,7 @@ def instrument_tasks(injector: CrashInjector) -> None:
 
 
 def open_async_adapter(workspace: Workspace, **options: Any) -> Any:
-    return AsyncFacade().open(workspace.path, events=Delivery, grace=0, **options)
+    return AsyncFacade().open(workspace.path, create=True, events=Delivery, grace=0, **options)
 
 
 def instrument_commits(injector: CrashInjector) -> None:

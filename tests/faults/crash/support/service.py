@@ -69,8 +69,8 @@ class Workspace(msgspec.Struct, frozen=True):
     def providers(self) -> list[FileProvider[str]]:
         return [self.provider(kind) for kind in KINDS]
 
-    def open(self, **options: Any) -> journal.Journal:
-        return journal.open(self.path, events=Delivery, grace=0, **options)
+    def open(self, *, create: bool = True, **options: Any) -> journal.Journal:
+        return journal.open(self.path, create=create, events=Delivery, grace=0, **options)
 
     def acknowledge(self, call: str, name: str, value: object = None) -> None:
         self._append("acknowledged", Acknowledgement(call, name, value))
@@ -106,7 +106,7 @@ def lmdb_of(j: Any) -> lmdb.Environment:
 
 def observe(workspace: Workspace, key: Key) -> None:
     """Record the committed state of an effect. Runs in a separate process."""
-    with workspace.open(readonly=True, create=False) as j:
+    with workspace.open(readonly=True) as j:
         record = j.get_effect(key)
         events = j.store.history(key)
     workspace.record_observation(

@@ -105,7 +105,7 @@ sales = sql.ReadModel("sales", lambda: sqlite3.connect("sales.db"), add_sale, re
 
 
 def open_journal(**options: Any) -> Journal:
-    return journal.open(os.environ["SHOP_JOURNAL"], state=orders, **options)
+    return journal.open(os.environ["SHOP_JOURNAL"], create=True, state=orders, **options)
 
 
 def request(j: Journal, stream: str) -> None:

@@ -94,6 +94,7 @@ class Shop:
         self._cancelled: set[str] = set()
         self._journal = journal.open(
             location,
+            create=True,
             clock=lambda: self._world.clock(),  # noqa: PLW0108 - each order has another world
             logger=RecordingLogger(),
             uncertain_after_grace=route == "saga",

@@ -50,7 +50,7 @@ Service = Callable[[str, Clock], None]
 def run_history(seed: int, location: str, processes: Processes, service: Service = serve) -> Counter[str]:
     """Return the counts of the history's actions and of its events' endings, or raise `ViolationError`."""
     clock = Clock()
-    with journal.open(location, clock=clock, logger=RecordingLogger()) as j:
+    with journal.open(location, create=True, clock=clock, logger=RecordingLogger()) as j:
         history = History(j, Random(seed), clock, lambda: processes.start(service, location, clock))
         try:
             history.model.trace.append(f"seed {seed}")

@@ -137,7 +137,7 @@ def work(j: Journal, shift: Shift) -> None:
 
 def serve(location: str, clock: Clock) -> None:
     """Work each shift that the parent sends, and report its end with `None`. End if the parent sends that."""
-    with journal.open(location, clock=clock, logger=RecordingLogger()) as j:
+    with journal.open(location, create=True, clock=clock, logger=RecordingLogger()) as j:
         message: Any = receive_from_parent()
         while message is not None:
             shift, clock.ahead_seconds = message

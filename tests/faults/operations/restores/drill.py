@@ -55,7 +55,7 @@ class Drill:
             delivered = self._provider.counts()
             self._serve(self._retries(0.2) + self._new_orders(4))
             self._sent_early.update(self._provider.counts() - delivered)
-            with journal.open(self.location) as j:
+            with journal.open(self.location, create=True) as j:
                 logs = sorted(self.directory.glob("*.log")) if has_logs else []
                 confirm_despite_gaps(j, logs, look_up_for=look_up_for)  # Kills leave gaps.
             losses = checklist.read_losses(self.location)
@@ -78,7 +78,7 @@ class Drill:
 
     def back_up(self) -> None:
         self._backups += 1
-        with journal.open(self.location) as j:
+        with journal.open(self.location, create=True) as j:
             j.store.backup(self.directory / f"backup-{self._backups}")
 
     def restore(self) -> None:
@@ -105,7 +105,7 @@ class Drill:
         self._sent_early.update(effects.intersection(self._provider.counts() - delivered))
 
     def _read_ids(self, streams: set[str]) -> set[tuple[str, str]]:
-        with journal.open(self.location) as j:
+        with journal.open(self.location, create=True) as j:
             return {(event.stream, event.op_id) for event in j.read() if event.stream in streams}
 
     def _resubmit(self, losses: list[checklist.Loss]) -> None:

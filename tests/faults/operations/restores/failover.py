@@ -19,7 +19,7 @@ class FailoverDrill(Drill):
 
     def __init__(self, processes: Processes, directory: Path, primary: Cluster, stack: ExitStack, seed: int) -> None:
         super().__init__(processes, directory, lambda: primary.url, seed)
-        journal.open(primary.url).close()
+        journal.open(primary.url, create=True).close()
         sql(primary.url, "UPDATE header SET silent_after = '1 hour'")  # A slow machine must not make owners silent.
         self._servers = [primary]
         self._stack = stack

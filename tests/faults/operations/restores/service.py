@@ -59,7 +59,7 @@ class Service:
     def __init__(self, location: str, directory: Path) -> None:
         self._location = location
         self.provider = Provider(directory)
-        self.j = journal.open(location, events=Queued | Placed, grace=0)
+        self.j = journal.open(location, create=True, events=Queued | Placed, grace=0)
 
     def is_unconfirmed(self) -> bool:
         restored = self.j.admin.restored()

@@ -40,7 +40,7 @@ class Outcome(msgspec.Struct):
 
 def serve(root: Path, emit: Callable[..., None], *, can_reopen: bool) -> None:
     """Append, vacuum and append again."""
-    with journal.open(root / JOURNAL) as j:
+    with journal.open(root / JOURNAL, create=True) as j:
         if not can_reopen:
             vars(lmdb)["open"] = _fail
         _append(j, "first", emit)

@@ -74,7 +74,7 @@ def work(root: Path, seed: int, emit: Callable[..., None]) -> None:
                 order(j)
 
     if seed % 2:  # Otherwise the journal is created together with its mirror.
-        with journal.open(path, tags=[BY_KIND], grace=0) as j:
+        with journal.open(path, create=True, tags=[BY_KIND], grace=0) as j:
             order(j)
             service(j).transfer("before the start")
 

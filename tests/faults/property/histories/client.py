@@ -133,7 +133,7 @@ def serve(location: Any, role: Role, file: Path, after: int, bug: Bug | None) ->
     """Run a round for each message, which has its streams and the point around a commit at which to crash."""
     state_cache.STATES_MAX = role.cached_states  # type: ignore[misc]  # child process only
     api: Any = AsyncFacade() if role.is_async else journal
-    with api.open(location, events=Event, state=role.reducer) as opened:
+    with api.open(location, create=True, events=Event, state=role.reducer) as opened:
         if bug:
             bug(opened)
         injector = CrashInjector(NEVER)

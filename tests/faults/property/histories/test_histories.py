@@ -41,7 +41,7 @@ GOALS = {
 def campaign(processes: Processes, tmp_path: Path, request: pytest.FixtureRequest, store: str) -> Iterator[Campaign]:
     location = request.getfixturevalue("postgres_url") if store == "postgres" else str(tmp_path / "journal")
     with contextlib.ExitStack() as stack:
-        opened = stack.enter_context(journal.open(location, events=Event, state=CHECKSUM))
+        opened = stack.enter_context(journal.open(location, create=True, events=Event, state=CHECKSUM))
         database = stack.enter_context(connect(location, autocommit=True)) if store == "postgres" else None
         stack.callback(processes.end)  # before the schema is dropped
         yield Campaign(processes, opened, location, tmp_path, database)

@@ -65,7 +65,7 @@ class Shop:
         self._log = directory / "shop.log"
         logger = logging.Logger("shop", logging.INFO)  # noqa: LOG001 - not shared with other histories
         logger.addHandler(stack.enter_context(contextlib.closing(logging.FileHandler(self._log))))
-        self._open = partial(journal.open, grace=0, clock=self._clock, logger=logger)
+        self._open = partial(journal.open, create=True, grace=0, clock=self._clock, logger=logger)
         self.j = stack.enter_context(self._open(next(self._paths)))
         self.j.append("shop", "opened", op_id="opened")  # This gives the backup a time, and the log a line.
         self.back_up()

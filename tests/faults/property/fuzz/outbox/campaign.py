@@ -40,7 +40,7 @@ class Service:
         self.paid: list[tuple[str, str, int]] = []
         total = journal.Reducer(initial=int, apply=_apply, type=int, prefix="order-")
         self.journal = journal.open(
-            location, events=Refund | Note, state=total, authorize=lambda actor, *_: actor in ("admin", "")
+            location, create=True, events=Refund | Note, state=total, authorize=lambda actor, *_: actor in ("admin", "")
         )
 
     def recover(self) -> None:
@@ -89,7 +89,7 @@ def run(url: str, second_url: str, directory: Path, *, count: int, seed: int) ->
     for source, target in ((url, directory / "moved"), (directory / "moved", second_url)):
         moved = cli.run("store", "move", source, target)
         assert moved.exit_code == 0, moved.output
-    with journal.open(second_url) as j:
+    with journal.open(second_url, create=True) as j:
         assert _refusals(j) == refused
         assert all(j.admin.discard_outbox(entry_id, actor="ann", reason="obsolete") for entry_id in refused)
         assert (j.admin.outbox(), list(j.store.verify())) == ([], [])
