@@ -7,6 +7,7 @@ from typing import Final
 from journal._codec.keys import decode_key
 from journal._effects.calls import EffectCall
 from journal._effects.options import is_bare
+from journal._format.records import IDEMPOTENT
 from journal._support.redaction import mask_credentials
 from journal.values import EffectRecord
 
@@ -16,13 +17,11 @@ _ADVICE: Final = (
     "With idempotent=timedelta(hours=23), the journal would have retried it, which is only safe if the provider "
     "ignores repeats. With reconcile=, it would have asked your lookup."
 )
-_KEY_CHARS_MAX: Final = 500
-"""A longer key could push the rest of the advice beyond the length to which errors are truncated."""
 
 
 def advice_for(call: EffectCall, record: EffectRecord | None) -> str | None:
-    """Return what to do about a bare intent's unknown outcome, or `None` if the intent isn't bare."""
-    if record is None or not is_bare(call.intent):
+    """Return what to do about a bare intent's unknown outcome, or `None` if the caller has chosen a policy."""
+    if record is None or not is_bare(call.intent) or call.options.guarantee is IDEMPOTENT:
         return None
     arguments = f"{_key_expression(call)}, journal.NotPerformed(), actor='me', reason='checked'"
     if record.attempts > 1:  # It may have been resolved before, and `resolve` then demands the position.
@@ -36,5 +35,4 @@ def advice_for(call: EffectCall, record: EffectRecord | None) -> str | None:
 def _key_expression(call: EffectCall) -> str:
     """Return Python code for an effect's key that is still correct after the message has been masked."""
     literal = repr(decode_key(call.encoded_key))
-    is_printed_whole = len(literal) <= _KEY_CHARS_MAX and mask_credentials(literal) == literal
-    return literal if is_printed_whole else "settled.stopped.key"
+    return literal if mask_credentials(literal) == literal else "settled.stopped.key"
