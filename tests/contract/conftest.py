@@ -91,7 +91,7 @@ class Facade(Protocol):
     is_async: bool
     """Whether calls are tasks of an event loop."""
 
-    def open(self, path: Path, **options: Any) -> Journal: ...
+    def open(self, path: Path | str, **options: Any) -> Journal: ...
 
     def close(self) -> None: ...
 
@@ -103,7 +103,7 @@ class Facade(Protocol):
 class SyncFacade:
     is_async = False
 
-    def open(self, path: Path, **options: Any) -> Journal:
+    def open(self, path: Path | str, **options: Any) -> Journal:
         return journal.open(path, **options)
 
     def close(self) -> None:

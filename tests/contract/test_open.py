@@ -204,7 +204,7 @@ def test_close_waits_for_a_run_in_flight(open_journal: Callable[..., Journal]) -
 
 
 @pytest.mark.lmdb
-def test_create_false_raises_for_missing_journal(path: Path) -> None:
+def test_missing_journal_is_not_created(path: Path) -> None:
     with pytest.raises(FileNotFoundError):
         journal.open(path)
 
@@ -212,7 +212,7 @@ def test_create_false_raises_for_missing_journal(path: Path) -> None:
 
 
 @pytest.mark.lmdb
-def test_create_false_raises_for_empty_directory(path: Path) -> None:
+def test_empty_directory_does_not_become_a_journal(path: Path) -> None:
     path.mkdir()
 
     with pytest.raises(FileNotFoundError):
@@ -222,25 +222,26 @@ def test_create_false_raises_for_empty_directory(path: Path) -> None:
 
 
 @pytest.mark.lmdb
-def test_empty_directory_becomes_a_journal(open_journal: Callable[..., Journal], path: Path) -> None:
+def test_create_turns_an_empty_directory_into_a_journal(open_journal: Callable[..., Journal], path: Path) -> None:
     path.mkdir()
 
     assert open_journal().append("s", 1, op_id="1").position == 1
 
 
 @pytest.mark.lmdb
-def test_create_false_opens_existing_journal(open_journal: Callable[..., Journal]) -> None:
+def test_existing_journal_opens_without_create(open_journal: Callable[..., Journal], path: Path) -> None:
     j = open_journal()
     j.append("s", 1, op_id="1")
     j.close()
 
-    assert open_journal(create=False).head() == 1
+    with journal.open(path) as reopened:
+        assert reopened.head() == 1
 
 
 @pytest.mark.lmdb
 def test_missing_parent_error_names_directory(path: Path) -> None:
-    with pytest.raises(FileNotFoundError, match="below"):
-        journal.open(path / "below" / "deeper")
+    with pytest.raises(FileNotFoundError, match=r"parent directory does not exist.*below"):
+        journal.open(path / "below" / "deeper", create=True)
 
     assert not path.exists()
 
@@ -250,7 +251,7 @@ def test_regular_file_path_is_rejected(path: Path) -> None:
     path.write_bytes(b"something else")
 
     with pytest.raises((OSError, UnsupportedFormatError)):
-        journal.open(path)
+        journal.open(path, create=True)
 
     assert path.read_bytes() == b"something else"
 

@@ -51,7 +51,7 @@ def test_home_directory_is_expanded(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 )
 def test_rejected_url_does_not_show_its_password(location: Any) -> None:
     with pytest.raises(ValueError, match="URL") as caught:
-        journal.open(location)
+        journal.open(location, create=True)
 
     assert "SECRET" not in repr(caught.value)
 

@@ -12,7 +12,7 @@ from journal._backends.lmdb.headroom import Headroom
 from journal._backends.lmdb.store import LmdbStore
 from journal._format.records import LEVEL
 from journal._runtime.handle import import_postgres, is_postgres_url
-from journal._runtime.locations import migrate, move
+from journal._runtime.locations import init, migrate, move
 from journal._storage import MIRROR_KEY
 from journal.errors import CorruptRecordError, JournalBusyError, JournalFullError
 from tests.support.cli import run
@@ -70,18 +70,14 @@ def open_and_close(location: str) -> None:
     journal.open(location, create=True).close()
 
 
-def create_or_migrate(location: str) -> None:
-    migrate(location, create=True)
+in_both_ways = pytest.mark.parametrize("upgrade", [open_and_close, migrate])
 
 
-in_both_ways = pytest.mark.parametrize("upgrade", [open_and_close, create_or_migrate])
-
-
-@in_both_ways
-def test_new_journal_has_the_level(new_journal_location: Callable[[], str], upgrade: Callable[[str], None]) -> None:
+@pytest.mark.parametrize("create", [open_and_close, init])
+def test_new_journal_has_the_level(new_journal_location: Callable[[], str], create: Callable[[str], None]) -> None:
     location = new_journal_location()
 
-    upgrade(location)
+    create(location)
 
     assert level_of(location) == LEVEL
 
@@ -89,7 +85,7 @@ def test_new_journal_has_the_level(new_journal_location: Callable[[], str], upgr
 @in_both_ways
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_level_stays_until_the_earlier_release_has_ended(
-    location: str, old: Interpreter, upgrade: Callable[[str], None], is_killed: bool
+    location: str, old: Interpreter, upgrade: Callable[[str], object], is_killed: bool
 ) -> None:
     old.run("j = journal.open(location, create=True)")
 
@@ -234,7 +230,7 @@ def test_journal_without_any_space_opens_and_its_first_write_raises_the_level(
 @needs_mirrors
 @in_both_ways
 def test_level_reaches_the_mirror_and_survives_its_removal(
-    tmp_path: Path, old: Interpreter, upgrade: Callable[[str], None]
+    tmp_path: Path, old: Interpreter, upgrade: Callable[[str], object]
 ) -> None:
     mirror = tmp_path / "mirror"
     mirror.mkdir()

@@ -72,6 +72,12 @@ def run_json(*arguments: object) -> list[Any]:
     return [json.loads(line) for line in result.stdout.splitlines()]
 
 
+def advised_command(message: object, location: object) -> list[object]:
+    """Return the arguments of the last command that a message quotes, with a location in place of PATH or URL."""
+    words = re.findall(r"`journal ([^`]+)`", str(message))[-1].split()
+    return [location if word in ("PATH", "URL") else word for word in words]
+
+
 def printed_command(output: str, start: str) -> list[str]:
     """Return the arguments of the first command that some output suggests, and that starts with the given words."""
     line = next(line for line in output.splitlines() if re.match(f" {{4,}}journal {start} ", line))

@@ -350,7 +350,7 @@ def test_planted_routines_are_never_called(new_cluster: Any) -> None:
 
     url = new_cluster().url
     journal.open(url, create=True).close()
-    script = run("store", "migrate", url, "--sql").stdout
+    script = run("init", url, "--sql").stdout
     names = [*re.findall(r"(\w+)\(", script), "pg_has_role", "pg_total_relation_size"]
     own = "SELECT proname, oidvectortypes(proargtypes) FROM pg_proc WHERE pronamespace = 'journal'::regnamespace"
     statements = [
@@ -406,6 +406,8 @@ def test_commands_accept_a_url_and_never_show_its_password(new_cluster: Any, tmp
     commands: list[tuple[object, ...]] = [
         *((*name.split(), url) for name in plain),
         ("show", url, "charge"),
+        ("init", f"{url}?schema=new"),
+        ("init", f"{url}?schema=newer", "--json"),
         ("store", "backup", url, tmp_path / "backup"),
         ("store", "restore", tmp_path / "backup", f"{url}?schema=restored"),
         ("store", "move", url, tmp_path / "moved"),
@@ -434,6 +436,7 @@ def test_errors_never_show_a_password(url: str) -> None:
         "store",
         "store stats",
         "store verify",
+        "init",
         "store migrate",
         "store move",
         "store restore",

@@ -20,7 +20,7 @@ import journal
 from journal._backends import transfer
 from journal._backends.lmdb import endpoint
 from journal._format.records import OperationRecord, PrunedRecord, StepRecord
-from journal._runtime.locations import migrate, move
+from journal._runtime.locations import init, move
 from journal._storage import IDENTITIES, Pending, Write, digest, identity_key
 from tests.support.cli import fill, run
 from tests.support.cursors import saved_cursors
@@ -429,7 +429,7 @@ def test_creation_killed_at_each_statement_leaves_nothing(new_cluster: Any) -> N
         CREATE EVENT TRIGGER kill ON ddl_command_end EXECUTE FUNCTION public.kill()
     """,
     )
-    script = run("store", "migrate", url, "--sql").stdout
+    script = run("init", url, "--sql").stdout
     with connect(url, autocommit=True) as admin:
         for statements in itertools.count(1):
             assert admin.execute("SELECT to_regnamespace('journal')").fetchall() == [(None,)]
@@ -439,8 +439,9 @@ def test_creation_killed_at_each_statement_leaves_nothing(new_cluster: Any) -> N
                 break
         assert statements > 40
         admin.execute("SELECT setval('public.statements', 980)")
-    assert migrate(url).format_before == 8
-    assert migrate(f"{url}?schema=retried").format_before == 0
+    init(f"{url}?schema=retried")  # Its first attempt is killed too.
+    for location in (url, f"{url}?schema=retried"):
+        journal.open(location).close()
 
 
 def test_move_rejects_an_empty_target_with_an_uncommitted_outbox_entry(postgres_url: str, tmp_path: Path) -> None:

@@ -1006,7 +1006,7 @@ def test_failing_scenario_raises_with_its_traceback() -> None:
         crash_points(lambda path: os._exit(0), provider)
     with pytest.raises(RuntimeError, match="terminated with status -9"):
         crash_points(lambda path: os.kill(os.getpid(), signal.SIGKILL), provider)
-    with pytest.raises(RuntimeError, match="created no journal"):
+    with pytest.raises(RuntimeError, match="never opened its journal"):
         crash_points(lambda path: sys.exit(0), provider)
 
 

@@ -249,6 +249,6 @@ def test_invalid_clock_value_is_never_written(golden: Path, now: Any, error: typ
     journal.open(golden).close()  # This adds the secret for the logs.
     before = read_rows(golden)
     for directory in (golden, golden.parent / "new"):
-        with pytest.raises(error), journal.open(directory, clock=lambda: now) as j:
+        with pytest.raises(error), journal.open(directory, create=True, clock=lambda: now) as j:
             accept(j, "new")
     assert read_rows(golden) == before

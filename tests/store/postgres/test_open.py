@@ -12,10 +12,9 @@ from typing import Any
 import pytest
 
 import journal
-from journal._runtime.handle import import_postgres
-from journal._runtime.locations import migrate
+from journal._runtime.locations import init
 from journal.errors import JournalClosedError, JournalUnavailableError, UnsupportedFormatError
-from tests.support.cli import run
+from tests.support.cli import advised_command, run
 from tests.support.journals import accept
 from tests.support.postgres import Cluster, connect, free_port, sql, with_schema
 from tests.support.threads import wait_until
@@ -58,7 +57,7 @@ def test_invalid_option_is_rejected(query: str, message: str) -> None:
 
 
 def test_connect_needs_a_url(tmp_path: Path) -> None:
-    assert_rejected(str(tmp_path), ValueError, "needs a postgresql://", connect=list)
+    assert_rejected(str(tmp_path), ValueError, "needs a postgresql://", create=True, connect=list)
     assert list(tmp_path.iterdir()) == []
 
 
@@ -91,7 +90,7 @@ def test_missing_database_is_reported(postgres_url: str) -> None:
 def test_schema_with_other_tables_is_rejected(postgres_url: str) -> None:
     sql(postgres_url, f"CREATE SCHEMA {postgres_url.rpartition('=')[2]} CREATE TABLE orders ()")
 
-    assert_rejected(postgres_url, UnsupportedFormatError, "its own schema")
+    assert_rejected(postgres_url, UnsupportedFormatError, "its own schema", create=True)
     assert sql(postgres_url, "SELECT to_regclass('log')") == [(None,)]
 
 
@@ -116,10 +115,10 @@ def test_roles_need_a_password_and_privileges(new_cluster: Callable[..., Cluster
     sql(admin, f"CREATE ROLE service LOGIN PASSWORD '{PASSWORD}'")
 
     assert_rejected(url.replace(PASSWORD, PASSWORD + "3"), PermissionError, "password authentication failed")
-    assert_rejected(url, PermissionError, "journal store migrate")
+    assert_rejected(url, PermissionError, "journal init", create=True)
     assert not has_schema(admin)
 
-    migrate(admin)
+    init(admin)
     assert_rejected(url, PermissionError, "grant_access", readonly=True)
     sql(admin, "CALL grant_access('service', 'reader')")
     journal.open(url, readonly=True).close()
@@ -138,7 +137,7 @@ def test_roles_need_a_password_and_privileges(new_cluster: Callable[..., Cluster
 
     sql(admin, "CREATE SCHEMA own AUTHORIZATION service; REVOKE ALL ON FUNCTION pg_control_system FROM PUBLIC")
     own = with_schema(url, "own")
-    assert_rejected(own, PermissionError, "add failover=unchecked to the URL")
+    assert_rejected(own, PermissionError, "add failover=unchecked to the URL", create=True)
     with journal.open(f"{own}&failover=unchecked", create=True) as j:
         accept(j, "k")
 
@@ -149,7 +148,7 @@ def test_server_without_fsync_is_rejected_unless_that_is_unchecked(
 ) -> None:
     url = new_cluster(fsync="off").url.replace("@", f":{PASSWORD}@")
 
-    assert_rejected(url, JournalUnavailableError, "Set fsync=on, or add fsync=unchecked")
+    assert_rejected(url, JournalUnavailableError, "Set fsync=on, or add fsync=unchecked", create=True)
     assert not has_schema(url)
 
     with journal.open(f"{url}?fsync=unchecked", create=True) as j:
@@ -211,14 +210,46 @@ def test_simultaneous_first_opens_create_one_journal(postgres_url: str) -> None:
 
 
 @pytest.mark.slow
-def test_migrate_and_its_script_create_a_journal(new_postgres_url: Callable[[], str]) -> None:
-    schema, direct, scripted = import_postgres("schema"), new_postgres_url(), new_postgres_url()
+def test_init_script_creates_a_journal_once(postgres_url: str) -> None:
+    from psycopg.errors import DuplicateTable
 
-    assert [migrate(direct).format_before, migrate(direct).format_before] == [0, 8]
-    sql(scripted, schema.migration_sql(import_postgres("url").parse_url(scripted)))
+    script = run("init", "--sql", postgres_url).stdout
+    assert not has_schema(postgres_url)
 
-    for url in (direct, scripted):
-        journal.open(url).close()
+    sql(postgres_url, script)
+    with journal.open(postgres_url) as j:
+        j.append("orders", "book", op_id="1")
+    with pytest.raises(DuplicateTable, match="already contains a journal") as caught:
+        sql(postgres_url, script)
+
+    sql(postgres_url, run(*advised_command(caught.value, postgres_url)).stdout)
+    with journal.open(postgres_url) as j:
+        assert [event.data for event in j.read()] == ["book"]
+
+
+@pytest.mark.slow
+def test_migration_script_does_not_create_a_journal(postgres_url: str) -> None:
+    from psycopg.errors import UndefinedTable
+
+    with pytest.raises(UndefinedTable, match="does not contain a journal") as caught:
+        sql(postgres_url, run("store", "migrate", "--sql", postgres_url).stdout)
+    assert not has_schema(postgres_url)
+
+    sql(postgres_url, run(*advised_command(caught.value, postgres_url)).stdout)
+    with journal.open(postgres_url) as j:
+        assert j.head() == 0
+
+
+@pytest.mark.slow
+def test_init_uses_an_empty_schema_but_not_one_with_other_tables(postgres_url: str) -> None:
+    sql(postgres_url, f"CREATE SCHEMA {postgres_url.rpartition('=')[2]} CREATE TABLE orders ()")
+
+    assert "its own schema" in run("init", postgres_url).output
+    assert sql(postgres_url, "SELECT to_regclass('log')") == [(None,)]
+
+    sql(postgres_url, "DROP TABLE orders")
+    assert run("init", postgres_url).exit_code == 0
+    journal.open(postgres_url).close()
 
 
 @pytest.mark.slow
