@@ -159,6 +159,6 @@ def fork_in_effect(url: str, provider: FileProvider) -> int:
         assert child.exitcode == 0
         return provider.deliver("parent")
 
-    with journal.open(url, connect=factory) as j:
+    with journal.open(url, create=True, connect=factory) as j:
         j.effect("parent", run=run)
     return factory.call_count

@@ -32,7 +32,7 @@ def test_log_matches_the_table_despite_rollbacks_refusals_and_a_long_transaction
     done = threading.Event()
     seen: list[journal.Committed] = []
     with (
-        journal.open(postgres_url) as j,
+        journal.open(postgres_url, create=True) as j,
         connect(postgres_url) as long,
         connect(postgres_url, autocommit=True) as short,
     ):

@@ -113,7 +113,7 @@ def test_rotated_logs_pass_each_day_unless_a_line_is_changed_or_logging_has_stop
     receipts = Receipts(location)
     current = logs / "service.log"
     for day in range(6):
-        with journal.open(location, logger=logger) as j:
+        with journal.open(location, create=True, logger=logger) as j:
             j.append("orders", "ann", op_id=f"order-{day}", actor="shop")
         receipts.recover(logger=logger)
         if day in (0, 4):
@@ -141,7 +141,7 @@ def test_rotated_logs_pass_each_day_unless_a_line_is_changed_or_logging_has_stop
 
 
 def test_imported_event_belongs_to_the_period_of_its_import(location: Location, logs: Path, logger: Any) -> None:
-    with journal.open(location, logger=logger) as j:
+    with journal.open(location, create=True, logger=logger) as j:
         j.store.import_events([{"stream": "orders", "op_id": "old", "data": 1, "at": "2001-02-03T00:00:00Z"}])
 
     assert "1 of 1 record" in nightly_audit(location, logs)
@@ -150,7 +150,7 @@ def test_imported_event_belongs_to_the_period_of_its_import(location: Location, 
 def test_recent_pruning_of_old_records_does_not_extend_the_period(
     location: Location, logs: Path, logger: Any, calendar: Calendar
 ) -> None:
-    with journal.open(location) as j:
+    with journal.open(location, create=True) as j:
         j.step("quote", lambda: 1)
         j.append("orders", 1, op_id="unlogged")
     calendar.days_ago -= 3
@@ -166,7 +166,10 @@ def test_lines_that_a_running_service_has_yet_to_write_are_not_missing(
 ) -> None:
     location = postgres_url  # One process cannot open a local journal twice.
     delayed = logs.parent / "delayed.log"
-    with journal.open(location, logger=json_logger(delayed)) as web, journal.open(location, logger=logger) as worker:
+    with (
+        journal.open(location, create=True, logger=json_logger(delayed)) as web,
+        journal.open(location, logger=logger) as worker,
+    ):
         web.append("orders", 1, op_id="just-before-the-audit")
         (logs / "web.log").touch()
 
@@ -181,7 +184,7 @@ def test_lines_that_a_running_service_has_yet_to_write_are_not_missing(
 
 def test_cut_line_fails_only_while_its_record_is_in_the_period(tmp_path: Path, logs: Path, calendar: Calendar) -> None:
     path, log = tmp_path / "journal", logs / "service.log"
-    with journal.open(path, logger=json_logger(log)) as j:
+    with journal.open(path, create=True, logger=json_logger(log)) as j:
         j.append("orders", 1, op_id="cut")
     log.write_text(log.read_text()[:-3])
 
@@ -191,7 +194,7 @@ def test_cut_line_fails_only_while_its_record_is_in_the_period(tmp_path: Path, l
 
 
 def test_records_that_a_restore_has_lost_are_ignored(location: Location, logs: Path, logger: Any) -> None:
-    with journal.open(logs.parent / "lost", logger=logger) as j:
+    with journal.open(logs.parent / "lost", create=True, logger=logger) as j:
         j.append("orders", 1, op_id="saved")
         j.store.backup(logs.parent / "backup")
         j.append("orders", 2, op_id="lost")
@@ -208,7 +211,7 @@ def test_max_missing_excuses_lines_except_the_intent_of_a_finished_run(
     location: Location, logs: Path, option: str
 ) -> None:
     log = logs / "service.log"
-    with journal.open(location, logger=json_logger(log)) as j:
+    with journal.open(location, create=True, logger=json_logger(log)) as j:
         j.append("orders", 1, op_id="1")
         j.effect("mail", run=lambda: "sent")
     *_, event, intent, outcome = log.read_text().splitlines(keepends=True)
@@ -229,7 +232,7 @@ def test_period_in_the_future_is_an_error(tmp_path: Path) -> None:
 @pytest.mark.needs("logrotate")
 def test_long_running_command_follows_a_rotation(tmp_path: Path, logs: Path) -> None:
     path = tmp_path / "journal"
-    journal.open(path).close()
+    journal.open(path, create=True).close()
     with common.open_journal(path, readonly=False) as j:  # as `journal ui` does
         j.append("orders", 1, op_id="before")
         rotate(logs)
@@ -240,7 +243,7 @@ def test_long_running_command_follows_a_rotation(tmp_path: Path, logs: Path) -> 
 
 @pytest.mark.parametrize("line", ["vacuum {}", "restore --mark {}"])
 def test_command_without_the_log_option_opens_journal_log(postgres_url: str, logs: Path, line: str) -> None:
-    journal.open(postgres_url).close()
+    journal.open(postgres_url, create=True).close()
     logs.rmdir()
 
     assert "Set JOURNAL_LOG" in command("store", *line.format(postgres_url).split(), status=2)

@@ -86,7 +86,7 @@ def test_reader_leaves_events_to_the_service(
         enqueue(service, postgres_server, 1, -9, 2)
 
     async def read_async() -> None:
-        async with journal.open_async(postgres_url, create=True) as j:
+        async with journal.open_async(postgres_url) as j:
             if is_block:
                 async with read(j):
                     await j.wait_for_cursor("c", position, timeout=30)

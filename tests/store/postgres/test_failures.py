@@ -70,12 +70,12 @@ def test_withdrawal_is_recorded_late_if_another_host_has_settled_the_intent(post
         async def run() -> None:
             asyncio.get_running_loop().call_soon(recovery.cancel)
 
-        async with journal.open_async(postgres_url, create=True) as a:
+        async with journal.open_async(postgres_url) as a:
             await a.append("orders", 1, op_id="1")
             recovery = asyncio.create_task(a.recover(0, intents=lambda _: [Intent("a", run), Intent("b", unused())]))
             await asyncio.wait([recovery])
 
-    with journal.open(postgres_url) as other:
+    with journal.open(postgres_url, create=True) as other:
         races.before(endings, "end_intent", give_up)
         run_async(main())
 
