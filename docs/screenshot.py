@@ -100,7 +100,7 @@ def stuck_consumer(j: journal.Journal) -> Iterator[None]:
 def write_payment_history(path: pathlib.Path) -> None:
     """Record a payment that fails, times out and is resolved by an operator."""
     clock = ManualClock()
-    with journal.open(path, clock=clock) as j:
+    with journal.open(path, create=True, clock=clock) as j:
 
         def attempt(seconds: float, error: Exception) -> None:
             def run() -> None:

@@ -131,7 +131,7 @@ statements = sql.ReadModel("statements", connect, add_line, reset=TABLES)
 async def lifespan(api: FastAPI) -> AsyncGenerator[None]:
     location = environ.get("JOURNAL_URL", "bank.journal")
     async with (
-        journal.open_async(location, create=False, state=accounts) as j,
+        journal.open_async(location, state=accounts) as j,
         j.consumer(
             "mails",
             intents=mails,

@@ -1,5 +1,6 @@
 """Start a mail server and the bank: `python run.py [PORT [SMTP_PORT]]`.
 
+Before the first start, run `journal init bank.journal`.
 uvicorn replaces a worker that you kill.
 """
 
@@ -11,8 +12,6 @@ import uvicorn
 from aiosmtpd.controller import Controller
 from aiosmtpd.handlers import Debugging
 from uvicorn.config import LOGGING_CONFIG
-
-import journal
 
 
 class Mailbox(Debugging):
@@ -31,8 +30,6 @@ class Mailbox(Debugging):
 
 
 if __name__ == "__main__":
-    # Only a demo creates its journal at startup. On a server, do so by hand.
-    journal.open(os.environ.get("JOURNAL_URL", "bank.journal")).close()
     port = int(sys.argv[1]) if sys.argv[1:] else 8000
     smtp_port = int(sys.argv[2]) if sys.argv[2:] else 8025
     mail_server = Controller(

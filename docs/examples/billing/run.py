@@ -18,8 +18,8 @@ if __name__ == "__main__":
     )
     # The providers forget everything when they stop, so the journal does too.
     with providers.running() as environment, TemporaryDirectory() as location:
-        # Only a demo creates its journal at startup. Create yours by hand.
-        journal.open(location).close()
+        # For a journal that you want to keep, run `journal init` instead.
+        journal.open(location, create=True).close()
         os.environ.update(environment, JOURNAL_URL=location)
         providers.add_customer("ann", "good")
         providers.add_customer("ben", "declined")

@@ -56,7 +56,6 @@ async def lifespan(api: FastAPI) -> AsyncGenerator[None]:
     charges.configure_stripe()
     with journal.open(
         environ["JOURNAL_URL"],
-        create=False,
         state=subscriptions,
         events=Event | AuditDue,
     ) as j:

@@ -1,5 +1,6 @@
 # Set SHOP_IMAGE to an image with your code and effect-journal[cli,postgres].
 # The passwords must be URL-safe.
+# Before the first start, create the journal: docker compose run --rm init
 services:
   db:
     image: postgres:17
@@ -12,6 +13,15 @@ services:
       interval: 2s
       retries: 30
     restart: unless-stopped
+
+  init:
+    profiles: [by-hand]  # `up` must not replace a lost journal with a new one.
+    image: ${SHOP_IMAGE:?}
+    command: [journal, init, "postgresql://postgres@db/shop"]
+    environment:
+      PGPASSWORD: ${ADMIN_PASSWORD:?}
+    depends_on:
+      db: {condition: service_healthy}
 
   migrate:
     image: ${SHOP_IMAGE:?}

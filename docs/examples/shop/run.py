@@ -1,5 +1,6 @@
 """Start the providers and the shop: `python run.py [PORT]`.
 
+Before the first start, run `journal init shop.journal`.
 uvicorn replaces a worker that you kill.
 """
 
@@ -10,11 +11,7 @@ import uvicorn
 from providers import Providers
 from uvicorn.config import LOGGING_CONFIG
 
-import journal
-
 if __name__ == "__main__":
-    # Only a demo creates its journal at startup. On a server, do so by hand.
-    journal.open(os.environ.get("JOURNAL_URL", "shop.journal")).close()
     with Providers(
         lambda event, description, _port: print(event, description, flush=True)
     ).running() as environment:

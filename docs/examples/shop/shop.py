@@ -107,7 +107,7 @@ def mail(event: Committed, order: Order, kind: str) -> Intent:
 async def lifespan(api: FastAPI) -> AsyncGenerator[None]:
     location = environ.get("JOURNAL_URL", "shop.journal")
     with (
-        journal.open(location, create=False, events=Event) as j,
+        journal.open(location, events=Event) as j,
         j.consumer(
             "orders",
             intents=partial(intents, j),

@@ -13,5 +13,5 @@ if __name__ == "__main__":
     logging.basicConfig(level="INFO")
     stream, op_id = sys.argv[1:]
     actor = getpass.getuser()
-    with journal.open(JOURNAL_LOCATION, create=False, state=seats) as j:
+    with journal.open(JOURNAL_LOCATION, state=seats) as j:
         j.admin.fire_timer(stream, op_id, actor=actor, reason="restore")

@@ -13,7 +13,7 @@ import journal
 async def rebuild() -> None:
     location = database.JOURNAL_LOCATION
     try:
-        async with journal.open_async(location, create=False, state=seats) as j:
+        async with journal.open_async(location, state=seats) as j:
             await sales.rebuild_async(j)
     finally:
         await database.read_model_engine.dispose()

@@ -41,7 +41,7 @@ async def lifespan(api: FastAPI) -> AsyncGenerator[None]:
     location = database.JOURNAL_LOCATION
     try:
         async with (
-            journal.open_async(location, create=False, state=seats) as j,
+            journal.open_async(location, state=seats) as j,
             service.running(j),
         ):
             api.state.journal = j

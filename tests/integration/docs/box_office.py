@@ -65,7 +65,7 @@ class BoxOffice(Workers):
         self._is_closing = False
 
     def __enter__(self) -> Self:
-        self._journal = self.enter_context(journal.open(self._location))
+        self._journal = self.enter_context(journal.open(self._location, create=True))
         return super().__enter__()
 
     def serve(self, customers: int) -> None:

@@ -28,6 +28,7 @@ def test_one_command_starts_a_bank_that_makes_each_transfer_once(tmp_path: Path)
     command = [sys.executable, str(ROOT / "docs/examples/bank/run.py"), str(port), str(free_port())]
     # uvicorn closes an idle connection after 5 seconds, which can coincide with the request after a rebuild.
     headers = {"Connection": "close"}
+    journal.open(tmp_path / "bank.journal", create=True).close()
     with (
         subprocess.Popen(command, cwd=tmp_path, stderr=subprocess.PIPE, text=True) as process,
         httpx.Client(

@@ -107,7 +107,7 @@ class Billing:
 def billing(new_journal_location: Callable[[], str]) -> Iterator[Billing]:
     clock = ManualClock()
     events = domain.Event | audit.AuditDue
-    with journal.open(new_journal_location(), state=domain.subscriptions, events=events, clock=clock) as j:
+    with journal.open(new_journal_location(), create=True, state=domain.subscriptions, events=events, clock=clock) as j:
         server.api.state.journal = j
         billing = Billing(j, clock)
         with (
@@ -398,7 +398,7 @@ def test_renewals_and_dunning_survive_kills(new_journal_location: Callable[[], s
     unpaid, late = names[0::6], names[1::6]  # A late customer gets a good card after the first decline.
     location = new_journal_location()
 
-    with journal.open(location) as j, Servers(j, location) as servers:
+    with journal.open(location, create=True) as j, Servers(j, location) as servers:
         providers = servers.providers
         for name in names:
             providers.add_customer(name, "declined" if name in unpaid + late else "good")

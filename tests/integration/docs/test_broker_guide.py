@@ -90,7 +90,7 @@ def location(new_journal_location: Callable[[], str]) -> str:
 def shop(location: str) -> Iterator[journal.Journal]:
     orders, feed = import_module("orders"), import_module("feed")
     events = orders.Placed | orders.RiskScored | orders.Paid
-    with feed.client, journal.open(location, events=events) as j, feed.publishing(j):
+    with feed.client, journal.open(location, create=True, events=events) as j, feed.publishing(j):
         yield j
 
 
@@ -129,6 +129,8 @@ def test_each_public_event_of_a_commit_gets_its_own_entry(broker: Broker, locati
 def test_kill_between_publishing_and_saving_the_cursor_repeats_nothing(broker: Broker, location: str) -> None:
     edit("shop.py", '"shop.journal"', repr(location))
     extend("feed.py", DIE_AFTER_PUBLISHING)
+
+    journal.open(location, create=True).close()
 
     assert subprocess.call([sys.executable, "shop.py"]) == -signal.SIGKILL
     assert broker.types()[0] == "placed"

@@ -23,7 +23,7 @@ def define(function: str, end: str, **names: object) -> Any:
 @pytest.mark.postgres
 def test_cancellation_enqueued_during_a_backlog_stops_the_charge(postgres_url: str) -> None:
     charge = BlockingStub("receipt")
-    with journal.open(postgres_url) as j, connect(postgres_url) as connection:
+    with journal.open(postgres_url, create=True) as j, connect(postgres_url) as connection:
         renewals = define("renewals", "due = ", j=j, charge=charge)
         j.append("bob", "due", op_id="2026-01")
         renewal = j.append("ann", "due", op_id="2026-01")

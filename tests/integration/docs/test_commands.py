@@ -179,6 +179,8 @@ class Incident(Invoices):
             case "effects acknowledge":
                 self.duplicate("invoice-1")
                 self.values["target"] = "invoice-1"
+            case "init":
+                self.values["path"] = self.new_location()
             case "resume":
                 self.recover()
                 self.admin.pause("collect", actor="ann", reason="outage")

@@ -47,7 +47,7 @@ def _files(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write_files(ROOT / "docs/guides/consumers.md")
     pathlib.Path("feed.py").write_text(FEED, encoding="utf-8")
     pathlib.Path("disk1").mkdir()
-    journal.open("disk1/bank.journal").close()
+    journal.open("disk1/bank.journal", create=True).close()
 
 
 def pay(cents: int) -> int:

@@ -41,7 +41,7 @@ def j(tmp_path: Path) -> Iterator[journal.Journal]:
     with (
         listings("guides/consumers.md", tmp_path),
         listings("guides/slow-effects.md", tmp_path),
-        journal.open("disk1/bank.journal") as opened,
+        journal.open("disk1/bank.journal", create=True) as opened,
     ):
         yield opened
 

@@ -65,7 +65,7 @@ def j(postgres_server: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setenv("DATABASE_URL", url)
     with psycopg.connect(postgres_server, autocommit=True) as server:
         server.execute(f"CREATE DATABASE {name}")
-        with listings("integrations/django.md", tmp_path), journal.open(url) as opened:
+        with listings("integrations/django.md", tmp_path), journal.open(url, create=True) as opened:
             yield opened
         server.execute(f"DROP DATABASE {name} WITH (FORCE)")
 

@@ -19,6 +19,7 @@ def test_later_requests_keep_the_orders_and_do_not_restore_the_address(
     monkeypatch.chdir(tmp_path)
     write_files(PAGE)
     [erasure] = [block.text for block in read_blocks(PAGE) if "erase_stream" in block.text]
+    journal.open("shop.journal", create=True).close()
     subprocess.run([sys.executable, "-c", erasure], check=True, timeout=120)
 
     with journal.open("shop.journal", state=runpy.run_path("customers.py")["contacts"]) as j:

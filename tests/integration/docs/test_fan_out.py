@@ -23,7 +23,7 @@ def _files(tmp_path: Path) -> Iterator[None]:
 def pay(sellers: list[str], location: str = ":memory:", concurrency: int = 1) -> list[dict[str, str]]:
     """Run a batch, and return the outcomes of each `Finished` event."""
     batches = import_module("batches")
-    with journal.open(location, events=batches.Event, state=batches.state, grace=0) as j:
+    with journal.open(location, create=True, events=batches.Event, state=batches.state, grace=0) as j:
         j.execute(batches.start, "batch-1", sellers, key="batch-1")
         intents = import_module("payouts").payouts
         for _ in range(2):  # The summary's event is appended during the first call.

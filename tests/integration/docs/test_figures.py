@@ -139,11 +139,10 @@ def test_latency_beside_slow_effects_matches() -> None:
 
 
 def test_charges_after_a_kill_match() -> None:
-    # test_readme_service.py checks the column for `idempotent=False`.
     results = [[cell.removesuffix(" (2 requests)") for cell in row[1:]] for row in saved("kill", "The charges")]
     neither, _, key, expired_key, lookup, *killed_before = results
     rows = [[cell.replace("*", "") for cell in row] for row in table("README.md", "## How it compares")]
-    quoted = [[ours, theirs, theirs] for _, ours, _, theirs in rows]
+    quoted = [[ours, theirs, theirs] for _, ours, theirs in rows]
 
     assert quoted == [lookup, key, expired_key, neither, *killed_before]
 

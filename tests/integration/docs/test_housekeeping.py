@@ -16,7 +16,10 @@ from tests.support.threads import TIMEOUT_SECONDS
 
 def test_cleanup_deletes_only_old_payouts(tmp_path: Path, new_journal_location: Callable[[], str]) -> None:
     clock = ManualClock()
-    with listings("operate/retention.md", tmp_path), journal.open(new_journal_location(), clock=clock) as j:
+    with (
+        listings("operate/retention.md", tmp_path),
+        journal.open(new_journal_location(), create=True, clock=clock) as j,
+    ):
         old = j.append("payout/old", 500, op_id="requested")
         j.append("seller/ann", "joined", op_id="joined")
         clock.advance(timedelta(days=91))

@@ -39,7 +39,7 @@ def logged_lines() -> list[dict[str, Any]]:
 
 def test_intent_is_in_the_file_with_its_level_and_time_before_the_effect_runs(log: object) -> None:
     lines: list[dict[str, Any]] = []
-    with journal.open("shop.journal", logger=log) as j:
+    with journal.open("shop.journal", create=True, logger=log) as j:
         j.effect("mail", run=lambda: lines.extend(logged_lines()))
     line = lines[-1]
 
@@ -48,7 +48,7 @@ def test_intent_is_in_the_file_with_its_level_and_time_before_the_effect_runs(lo
 
 
 def test_hostile_names_pass_the_audit_and_keep_a_restore_from_repeating_effects(log: object) -> None:
-    with journal.open("shop.journal", logger=log) as j:
+    with journal.open("shop.journal", create=True, logger=log) as j:
         j.store.backup("backup")
         for text in HOSTILE_TEXTS:
             j.append(text, 1, op_id=text, actor=text)
@@ -67,7 +67,7 @@ def test_values_that_msgspec_cannot_encode_do_not_lose_a_line(log: Any) -> None:
         raise OSError("no such file: \udc80")
 
     logger = log.bind(client=object())
-    with journal.open("shop.journal", logger=logger) as j, pytest.raises(journal.EffectUnresolvedError):
+    with journal.open("shop.journal", create=True, logger=logger) as j, pytest.raises(journal.EffectUnresolvedError):
         j.effect("mail", run=send)
 
     assert "no such file" in logged_lines()[-1]["error"]
@@ -101,7 +101,7 @@ def test_rotated_logs_pass_the_audit_and_keep_a_restore_from_repeating_effects(l
         j.append("orders", order, op_id=order)
         assert j.recover("mail", intents=receipts, start="beginning").stopped is None
 
-    with journal.open("shop.journal", logger=log) as j:
+    with journal.open("shop.journal", create=True, logger=log) as j:
         j.store.backup("backup")
         for order in orders:
             place(j, order)

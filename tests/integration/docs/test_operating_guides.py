@@ -32,6 +32,7 @@ def test_parked_event_lets_others_pass_and_runs_after_a_fix() -> None:
     write_files(INCIDENTS)
     park, answers, *_ = read_blocks(INCIDENTS)
     retry, _dismiss = answers.text.splitlines()
+    shell("journal init pay.journal")
     with pytest.raises(subprocess.CalledProcessError):
         shell("python pay.py ann five")
 
@@ -51,7 +52,10 @@ def test_mounted_interface_admits_only_an_operator() -> None:
     async def logged_in(scope: Scope, receive: Receive, send: Send) -> None:
         await api({**scope, "auth": credentials, "user": SimpleUser("ann")}, receive, send)
 
-    with journal.open("pay.journal") as j, TestClient(logged_in, base_url="https://shop.example.org") as client:
+    with (
+        journal.open("pay.journal", create=True) as j,
+        TestClient(logged_in, base_url="https://shop.example.org") as client,
+    ):
         runpy.run_path("dashboard.py")["mount_interface"](api, j)
         assert client.get("/journal/").status_code == 403
 

@@ -41,7 +41,7 @@ def place(j: Journal, number: int) -> int:
 
 def test_rebuild_removes_the_events_that_a_restore_lost(tmp_path: Path) -> None:
     orders = Orders()
-    with journal.open(tmp_path / "lost") as j, orders.running(j):
+    with journal.open(tmp_path / "lost", create=True) as j, orders.running(j):
         place(j, 1)
         j.store.backup(tmp_path / "backup")
         j.wait_for_cursor("orders", place(j, 2))

@@ -37,6 +37,7 @@ asyncio.run(main())
 """
 NO_LOOKUP = (", reconcile=find_charge", "")
 VALID_KEY = ('"bank.db"', '"bank.db", deduplicates=True')
+IDEMPOTENT = ("run=charge", 'run=charge, idempotent="forever"')
 KILL_BEFORE = ("bank.deliver(key)", '"" if "CRASH" in os.environ else bank.deliver(key)')
 PROVES_ABSENCE = ('"bank.db"', '"bank.db", proves_absence=True')
 NO_GRACE = ("run=charge", "run=charge, grace=0")
@@ -44,9 +45,10 @@ NO_GRACE = ("run=charge", "run=charge, grace=0")
 
 @pytest.fixture(autouse=True)
 def programs(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Change to a directory with the README's programs."""
+    """Change to a directory with the README's programs and their journal."""
     monkeypatch.chdir(tmp_path)
     write_files(README)
+    journal.open("shop.journal", create=True).close()
 
 
 def python(*arguments: str) -> str:
@@ -65,6 +67,16 @@ def test_server_finishes_the_interrupted_order_and_charges_a_new_one() -> None:
 
     assert list(FakeProvider("bank.db").deliveries().values()) == [1, 1]
     assert "no differences found" in cli.run("audit", "logs", "shop.journal", "shop.log").stdout
+
+
+def test_shop_charges_nobody_if_its_journal_is_missing() -> None:
+    python("shop.py")
+    pathlib.Path("shop.journal").rename("unmounted")
+
+    done = subprocess.run([sys.executable, "shop.py"], capture_output=True, check=False, timeout=120)
+
+    assert b"FileNotFoundError" in done.stderr
+    assert list(FakeProvider("bank.db").deliveries().values()) == [1]
 
 
 def test_other_kind_of_event_is_not_charged() -> None:
@@ -173,18 +185,16 @@ def test_server_ends_with_its_consumer() -> None:
     "rows, changes",
     [
         ("A way to look up", []),
-        ("An idempotency key", [NO_LOOKUP, VALID_KEY]),
-        # A provider that has forgotten a key acts like one without keys.
-        ("A key that|No key", [NO_LOOKUP]),
+        ("An idempotency key", [NO_LOOKUP, VALID_KEY, IDEMPOTENT]),
+        ("No key", [NO_LOOKUP]),
         ("Neither, and the process", [NO_LOOKUP, KILL_BEFORE]),
         ("A lookup that returns", [KILL_BEFORE]),
         ("The same, but the lookup raises", [KILL_BEFORE, PROVES_ABSENCE, NO_GRACE]),
     ],
 )
-def test_table_has_the_charges_with_idempotent_false(rows: str, changes: list[tuple[str, str]]) -> None:
+def test_table_has_the_charges_of_the_killed_shop(rows: str, changes: list[tuple[str, str]]) -> None:
     text = README.read_text(encoding="utf-8").replace("*", "")
-    quoted = {row.split(" | ")[2] for row in re.findall(rf"\n\| (?:{rows}).*", text)}
-    edit("shop.py", "run=charge", "run=charge, idempotent=False")
+    quoted = {row.split(" | ")[1] for row in re.findall(rf"\n\| (?:{rows}).*", text)}
     for old, new in changes:
         edit("shop.py", old, new)
 

@@ -75,7 +75,7 @@ def wait_for_server_log(text: str, count: int) -> None:
 
 
 def create_journal() -> None:
-    journal.open("server.journal").close()
+    journal.open("server.journal", create=True).close()
 
 
 def last_position() -> int:

@@ -72,7 +72,7 @@ class Service(contextlib.ExitStack):
         self._monkeypatch.setenv("DATABASE_URL", location)
         state = importlib.import_module("adverts").state
         logger = cli.json_logger(Path("operator.log"))
-        self.j = self.enter_context(journal.open(location, create=False, state=state, clock=clock, logger=logger))
+        self.j = self.enter_context(journal.open(location, state=state, clock=clock, logger=logger))
         with Path("web.log").open("ab") as log:
             _, self.client = self.enter_context(serve("web:api", stderr=log))
         self._start_worker()
@@ -177,7 +177,7 @@ def test_adverts_are_published_or_undone_once_despite_kills_and_an_outage(
     service: Service, new_cluster: Callable[[], Any]
 ) -> None:
     url = new_cluster().url
-    run_printed_command("journal store migrate", url)
+    run_printed_command("journal init", url)
     service.set_hours_ago(3)
 
     with service.start(url):
@@ -202,7 +202,7 @@ def test_adverts_are_published_or_undone_once_despite_kills_and_an_outage(
 
 def test_sigterm_interrupts_an_effect_without_the_workers_handler(service: Service) -> None:
     edit("worker.py", "signal.signal(signal.SIGTERM, lambda _signal, _frame: sys.exit())\n", "")
-    journal.open("adverts.journal").close()
+    journal.open("adverts.journal", create=True).close()
 
     with service.start("adverts.journal"):
         service.submit(publishes(faults={"reserve": "terminate"}))
@@ -215,7 +215,7 @@ def test_adverts_are_published_or_undone_once_despite_a_lossy_restore(
     service: Service, new_journal_location: Callable[[], str]
 ) -> None:
     original, restored = new_journal_location(), new_journal_location()
-    journal.open(original, clock=clock).close()
+    journal.open(original, create=True, clock=clock).close()
     with service.start(original):
         waiting = service.submit(publishes(verdict="pending"), Plan(UNPAID, "withdrawn", verdict="pending"), expires())
         service.wait_for("review", waiting)

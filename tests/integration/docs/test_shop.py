@@ -10,6 +10,7 @@ from pathlib import Path
 
 import httpx
 
+import journal
 from tests.conftest import ROOT
 from tests.integration.docs.pages import check_no_mistakes, checked_lines
 from tests.support.shop import Shop
@@ -47,6 +48,7 @@ def test_200_orders_survive_40_kills(tmp_path: Path) -> None:
 
 
 def test_one_command_starts_the_shop(tmp_path: Path) -> None:
+    journal.open(tmp_path / "shop.journal", create=True).close()
     command = [sys.executable, str(EXAMPLE / "run.py"), "0"]
     with subprocess.Popen(
         command, cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True

@@ -12,10 +12,12 @@ GUIDE = ROOT / "docs/guides/testing.md"
 
 
 @pytest.mark.slow
-def test_crash_test_fails_without_the_lookup(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_crash_test_fails_if_the_bank_is_wrongly_declared_idempotent(
+    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     write_files(GUIDE)
-    edit("orders.py", "reconcile=lambda: bank.find(key),", "")
+    edit("orders.py", "reconcile=lambda: bank.find(key),", 'idempotent="forever",')
     command = [sys.executable, "-m", "pytest", "-q", "--tb=short", "test_crashes.py"]
 
     with pytest.raises(subprocess.CalledProcessError) as failure:
@@ -27,7 +29,7 @@ def test_crash_test_fails_without_the_lookup(tmp_path: pathlib.Path, monkeypatch
 def test_report_of_explore_is_the_one_in_the_guide(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     write_files(GUIDE)
-    edit("orders.py", "reconcile=lambda: bank.find(key),", "")
+    edit("orders.py", "reconcile=lambda: bank.find(key),", 'idempotent="forever",')
     (shown,) = [block for block in read_blocks(GUIDE) if block.language == "text"]
     command = [sys.executable, "-m", "pytest", "-q", "--tb=native", "test_histories.py"]
 

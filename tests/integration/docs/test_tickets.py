@@ -138,7 +138,7 @@ def test_own_tests_pass_without_using_the_real_database(monkeypatch: pytest.Monk
 def test_one_command_serves_concurrent_bookings_with_complete_json_logs(
     stripe: Stripe, start: Callable[..., Server]
 ) -> None:
-    assert cli.run("store", "migrate", "--create", "tickets.journal").exit_code == 0
+    assert cli.run("init", "tickets.journal").exit_code == 0
     with start("run.py") as server:
         server.wait_until_paid(*book_32_at_once(server))
         added = subprocess.check_output([sys.executable, "add_customer.py", "4000000000000341"], text=True)
@@ -239,7 +239,7 @@ def test_restore_checklist_repeats_no_effect_and_accounts_for_every_charge(
     monkeypatch.setenv("DATABASE_URL", url)
     requests_to_stripe: list[str] = []
     stripe.on_event = lambda event, *_: requests_to_stripe.append(event)
-    journal.open(location).close()
+    journal.open(location, create=True).close()
     edit("server.py", "state=seats", "state=seats, clock=clock")
     extend("server.py", CLOCK_IN_THE_PAST)
     customers = Customers(stripe)

@@ -30,7 +30,7 @@ def _files(tmp_path: Path) -> Iterator[None]:
         edit("startup.py", "logging.basicConfig", "# logging.basicConfig")  # It would configure pytest's own process.
         edit("server.py", "timeout=5", "timeout=0.1")
         Path("disk1").mkdir()
-        journal.open(JOURNAL).close()
+        journal.open(JOURNAL, create=True).close()
         yield
 
 

@@ -63,7 +63,7 @@ class WatchedOffice(Workers):
         self.most_blocked = 0
 
     def __enter__(self) -> Self:
-        self._journal = self.enter_context(journal.open(self._location, clock=self.clock))
+        self._journal = self.enter_context(journal.open(self._location, create=True, clock=self.clock))
         self.admin = self._journal.admin
         return super().__enter__()
 
