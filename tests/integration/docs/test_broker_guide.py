@@ -129,7 +129,6 @@ def test_each_public_event_of_a_commit_gets_its_own_entry(broker: Broker, locati
 def test_kill_between_publishing_and_saving_the_cursor_repeats_nothing(broker: Broker, location: str) -> None:
     edit("shop.py", '"shop.journal"', repr(location))
     extend("feed.py", DIE_AFTER_PUBLISHING)
-
     journal.open(location, create=True).close()
 
     assert subprocess.call([sys.executable, "shop.py"]) == -signal.SIGKILL
