@@ -140,7 +140,7 @@ def test_latency_beside_slow_effects_matches() -> None:
 
 def test_charges_after_a_kill_match() -> None:
     results = [[cell.removesuffix(" (2 requests)") for cell in row[1:]] for row in saved("kill", "The charges")]
-    neither, _, key, expired_key, lookup, *killed_before = results
+    neither, key, expired_key, lookup, *killed_before = results
     rows = [[cell.replace("*", "") for cell in row] for row in table("README.md", "## How it compares")]
     quoted = [[ours, theirs, theirs] for _, ours, theirs in rows]
 
