@@ -1,4 +1,7 @@
-"""The workload for `execute` and metadata: transfers and deposits that race on a few accounts."""
+"""The workload for `execute` and metadata: transfers and deposits that race on a few accounts.
+
+In some histories, each event also sends a notice. Its intent is bare, and its provider doesn't deduplicate.
+"""
 
 from __future__ import annotations
 
@@ -8,11 +11,13 @@ from typing import Any, Final
 import msgspec
 
 import journal
-from journal import Committed, Reducer, Refused, Transaction
+from journal import Committed, Intent, Reducer, Refused, Settled, Transaction
 from journal._codec.keys import decode_key
 from journal._format.records import OperationRecord, StepRecord
 from journal._storage import Row
 from tests.faults.simulation.processes import Process, current_call
+from tests.faults.simulation.providers import Provider
+from tests.faults.simulation.scheduler import ViolationError
 from tests.faults.simulation.simulation import Events, Simulation
 from tests.support.stubs import Boom
 
@@ -56,7 +61,9 @@ class CommandSimulation(Simulation):
         return {self.interrupt: (0, 2, 20), self.restore: (0, 0, 1), self._resolve: (0,)}
 
     def start_random_call(self) -> None:
-        if self.chance(0.2):
+        if self.bare_share and self.chance(0.3):
+            self.start("recover", self._send_notices, self._check_notices, (Boom,))
+        elif self.chance(0.2):
             self._deposit()
         else:
             self._transfer(self.random.choice(list(self._requests)))
@@ -83,6 +90,23 @@ class CommandSimulation(Simulation):
         # Once the key is stored, nothing that the command raises may reach the caller.
         errors = () if key in self._stored_keys() else (Refused, Boom, journal.SequenceConflictError)
         self.start(key, execute, check, errors)
+
+    def _send_notices(self, j: Any) -> Any:
+        return j.recover(0, intents=self._intents, concurrency=self.random.choice((1, 2)))
+
+    def _intents(self, event: Committed) -> list[Intent]:
+        self.may_raise()
+        key = (event.stream, event.op_id)
+        if key not in self.providers:
+            self.providers[key] = Provider(self, key)
+            self.providers[key].make_bare()
+        return [self.providers[key].intent]
+
+    def _check_notices(self, settled: Settled) -> None:
+        for row in self.audit.rows(OperationRecord):
+            key = (row.record.stream, row.record.op_id)
+            if row.position <= settled:
+                self.check(key in self.providers and self.audit.has_settled(key), "cursor is past a notice", key)
 
     def _check_metadata(self, event: Committed) -> None:
         expected = msgspec.json.decode(self.audit.at(event.position).record.metadata)
@@ -122,6 +146,23 @@ class CommandSimulation(Simulation):
             self.check(loaded.state == self._balance(account), "state differs from the events", account)
         for event in self.finish("read", lambda j: list(j.read()), is_sync=True):
             self._check_metadata(event)
+        if self.bare_share:
+            self._finish_notices()
+
+    def _finish_notices(self) -> None:
+        """Check that each notice is sent, and that only an uncertain one needs an operator."""
+        self.confirm()
+        self.drain(self.checked_step)
+        while stop := self.finish("recover", self._send_notices).stopped:
+            if stop.reason == "uncertain":
+                self.check(self.resolve_bare_doubts(), "recovery stopped at a notice that is not uncertain", stop)
+            elif getattr(stop.error, "reason", None) == "proof-rejected":
+                self.resolve_truthfully(stop.key)
+            else:
+                raise ViolationError(f"recovery stopped without a fault: {stop}")
+            self.drain(self.checked_step)
+        for row in self.audit.rows(OperationRecord):
+            self.audit.check_settled((row.record.stream, row.record.op_id))
 
 
 def _metadata() -> dict[str, str]:

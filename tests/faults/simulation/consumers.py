@@ -212,7 +212,7 @@ class ConsumerSimulation(EffectSimulation):
         self._late_events += 1
         stream = self.random.choice(LATE_STREAMS)
         op_id = f"late-{self._late_events}"
-        self.providers[stream, op_id, 0] = Provider(self, (stream, op_id, 0))
+        self.add_provider((stream, op_id, 0))
         self.append(stream, [op_id])
 
     def _project(self) -> None:
@@ -256,7 +256,10 @@ class ConsumerSimulation(EffectSimulation):
         super()._check_error(call, error, (*expected, FatalError) if self._was_rebuilt else expected)
 
     def check_survivors(self) -> None:
-        """Check that the consumers finish every blocked event by themselves, once its cause is gone."""
+        """Check that the consumers finish every blocked event by themselves, once its cause is gone.
+
+        Only a bare intent that has become uncertain needs an operator.
+        """
         self.tenants.repair_all()
         if self._scenario != "blocked":
             return
@@ -269,6 +272,7 @@ class ConsumerSimulation(EffectSimulation):
             self.check(self.steps < end, "blocked event never ran")
             self.clock_offset += 100  # This ends a grace period.
             self.confirm()
+            self.resolve_bare_doubts()
             self.tenants.retry_parked()
             self._consume()
             for _ in range(ATTENDANCE_STEPS):

@@ -12,8 +12,7 @@ import msgspec
 import journal
 from journal import Accepted, Committed, Intent, Settled, Uncertain
 from journal._codec.keys import encode_key
-from journal._format.records import ACCEPTED, UNCERTAIN, VIA_RESOLVE, OperationRecord, StepRecord
-from tests.faults.simulation.audit import SETTLED
+from journal._format.records import ACCEPTED, UNCERTAIN, OperationRecord, StepRecord
 from tests.faults.simulation.processes import current_call
 from tests.faults.simulation.providers import Provider
 from tests.faults.simulation.scheduler import ViolationError
@@ -35,7 +34,7 @@ class EffectSimulation(Simulation):
         for op_id in self._op_ids:
             for stream in STREAMS:
                 for index in range(self.random.choice((0, 1, 1, 2, 3)) or not self.providers):
-                    self.providers[stream, op_id, index] = Provider(self, (stream, op_id, index))
+                    self.add_provider((stream, op_id, index))
         for stream in STREAMS if self.chance(0.5) else ():
             self.append(stream, self._op_ids)
         return {
@@ -95,7 +94,9 @@ class EffectSimulation(Simulation):
                     outcomes.append(Uncertain())
             self.check(result in outcomes, "result was not on record during the call", key, result)
 
-        if not provider.deduplicates:
+        if provider.is_bare:  # Only an `Intent` can declare nothing.
+            self._recover()
+        elif not provider.deduplicates:
             timing = {"grace": provider.grace, "run_timeout": provider.run_timeout}
             call = methodcaller("effect", key, run=provider.run, reconcile=provider.reconcile, **timing)
             self.start("effect", call, check, EFFECT_ERRORS)
@@ -158,6 +159,8 @@ class EffectSimulation(Simulation):
             elif reason == "proof-rejected" and not provider.lookup:
                 resolve = partial(_accept, key, provider.proof, self.audit.position(key))
                 self.finish("resolve", resolve, is_sync=True)
+            elif first.stopped.reason == "uncertain" and provider.is_bare and self.resolve_bare_doubts():
+                self.drain(self.checked_step)
             else:
                 raise ViolationError(f"recovery stopped without a fault: {first.stopped}")
         self.check(first == (operations[-1].position if operations else 0), "recovery ended early", first)
@@ -176,7 +179,8 @@ class Recovery:
     """One call of `recover`, with its callbacks.
 
     Attributes:
-        stops_if_uncertain: The keys whose intents have `on_uncertain="stop"` in this call. The others have "continue".
+        stops_if_uncertain: The keys whose intents have `on_uncertain="stop"` in this call. The others have "continue",
+            unless they are bare.
     """
 
     def __init__(self, sim: EffectSimulation, after: int = 0, **options: Any) -> None:
@@ -193,6 +197,8 @@ class Recovery:
 
     def run(self, j: Any) -> Any:
         """Call `recover`."""
+        if "on_unresolved" in self.options:
+            current_call.get().answers = self._answers
         return j.recover(self._after, intents=self._intents, **self.options)
 
     def check(self, settled: Settled) -> None:
@@ -210,10 +216,8 @@ class Recovery:
                 sim.check(self._is_done(provider.key), "cursor is past an unsettled effect", provider.key, settled)
 
     def _is_done(self, key: Any) -> bool:
-        records = [row.record for row in self._sim.audit.events[key]]
-        if key in self.stops_if_uncertain:  # Only an operator can let recovery pass it while it's uncertain.
-            records = [each for each in records if each.phase is not UNCERTAIN or each.via is VIA_RESOLVE]
-        return any(each.phase in SETTLED for each in records) and self._answers.get(key) != "skip"
+        has_settled = self._sim.audit.has_settled(key, stops_if_uncertain=key in self.stops_if_uncertain)
+        return has_settled and self._answers.get(key) != "skip"
 
     def _intents(self, committed: Committed) -> Iterable[Intent]:
         self._sim.may_raise()
@@ -222,7 +226,7 @@ class Recovery:
         return self._iterate(intents) if self._is_lazy else intents
 
     def _intent(self, provider: Provider) -> Intent:
-        if provider.key in self.stops_if_uncertain:
+        if provider.key in self.stops_if_uncertain and not provider.is_bare:
             return msgspec.structs.replace(provider.intent, on_uncertain="stop")
         return provider.intent
 

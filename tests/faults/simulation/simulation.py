@@ -16,11 +16,11 @@ import journal
 from journal._backends.gaps import decide_gap
 from journal._backends.memory import MemoryStore
 from journal._effects.ledger import record_of
-from journal._format.records import ACCEPTED, RestoredRow, StoredEffectEvent
+from journal._format.records import ACCEPTED, UNCERTAIN, VIA_RESOLVE, RestoredRow, StoredEffectEvent
 from journal._storage import RESTORED_KEY, Pending, Receipt, Row, Write, encode, read_restored
-from tests.faults.simulation.audit import Audit
+from tests.faults.simulation.audit import BARE_DOUBTS, Audit
 from tests.faults.simulation.processes import Call, Process, current_call, simulated_runtime
-from tests.faults.simulation.providers import Provider
+from tests.faults.simulation.providers import BARE, Provider
 from tests.faults.simulation.scheduler import Interrupt, Scheduler, Thread, pause
 from tests.faults.simulation.store import RestoredStore
 from tests.support.stubs import Boom
@@ -73,6 +73,9 @@ class Simulation(Scheduler, abc.ABC):
         self._processes_max = self.setting("processes", 1, 2, 4)
         self._calls_max = self.setting("callers", 1, 4, 12)
         self._contended_keys = choose((1, 2, 100))
+        self.bare_share = self.setting("bare", 0, 0, 0, 0.3, 0.8)
+        """The share of the providers whose intents declare nothing."""
+        self.coverage.update({BARE: 0, BARE_DOUBTS: 0})
 
     @abc.abstractmethod
     def set_up(self) -> Events:
@@ -184,6 +187,13 @@ class Simulation(Scheduler, abc.ABC):
         if not running or (may_add and len(running) < self._processes_max and self.chance(0.3)):
             return self.process_type(self)
         return self.random.choice(running)
+
+    def add_provider(self, key: Any, provider_type: Callable[[Any, Any], Provider] = Provider) -> Provider:
+        """Create the provider of an effect. In some histories, its intent may be bare."""
+        provider = self.providers[key] = provider_type(self, key)
+        if self.chance(self.bare_share):
+            provider.make_bare()
+        return provider
 
     def any_provider(self) -> Provider:
         """Return a provider. Most simulations use few, so that calls collide."""
@@ -311,6 +321,26 @@ class Simulation(Scheduler, abc.ABC):
                 (journal.errors.EffectConflictError, journal.errors.EffectInFlightError),
                 is_sync=True,
             )
+
+    def resolve_bare_doubts(self) -> bool:
+        """Check the provider of each bare intent that waits for an operator. Return whether there was any."""
+        last_rows = ((key, rows[-1]) for key, rows in self.audit.events.items() if rows and self.providers[key].is_bare)
+        doubts = [key for key, row in last_rows if row.record.phase is UNCERTAIN and row.record.via is not VIA_RESOLVE]
+        for key in doubts:
+            self.resolve_truthfully(key)
+        return bool(doubts)
+
+    def resolve_truthfully(self, key: Any) -> None:
+        """Start a call that records what the provider of an effect has."""
+        provider, seen = self.providers[key], self.audit.position(key)
+        provider.cancel_requests()
+        outcome = journal.Accepted(provider.proof) if provider.deliveries else journal.NotPerformed("checked")
+        self.start(
+            "resolve",
+            lambda j: j.admin.resolve(key, outcome, expected_position=seen, actor="ann", reason="checked"),
+            errors=(journal.errors.EffectConflictError, journal.errors.EffectInFlightError),
+            is_sync=True,
+        )
 
     def restore(self) -> None:
         """Lose the machine and every commit after a random one. Restoring takes longer than any `grace`."""

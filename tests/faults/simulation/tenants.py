@@ -109,7 +109,7 @@ class Tenants:
         provider_type: type[Provider] = SdkProvider if sim.chance(self._sdk_share) else Provider
         if self.names and sim.chance(0.8):
             provider_type = KeylessProvider
-        provider = sim.providers[key] = provider_type(sim, key)
+        provider = sim.add_provider(key, provider_type)
         provider.outage = self._outages[tenant]
         if self.names and sim.chance(0.9):
             provider.name = sim.random.choice(self.names)

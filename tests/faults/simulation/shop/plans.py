@@ -47,6 +47,7 @@ _DEPOSIT: Final = Step(
 PLANS: Final[dict[str, Plan]] = {
     "paid": (Step("reserve"), Step("charge", undo=(Step("release"), Step("apologize")), is_charge=True), Step("ship")),
     "renewed": (Step("charge", undo=_SECOND_CARD, is_charge=True), Step("extend")),
+    "tipped": (Step("tip", is_charge=True), Step("thank")),
     "expired": (Step("mail"),),
     "booked": (
         Step("hotel", undo=(Step("apologize"),), can_be_unwanted=True, can_run_out_of_time=True),

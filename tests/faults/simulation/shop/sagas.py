@@ -9,7 +9,7 @@ from functools import partial
 from operator import methodcaller
 from typing import TYPE_CHECKING, Any, Final
 
-from journal import Accepted, Committed, EffectFailedError, Execute, Intent, NotPerformed, Refused
+from journal import Committed, EffectFailedError, Execute, Intent, NotPerformed, Refused
 from journal._codec.keys import decode_key
 from journal._format.records import FAILED, INTENT, UNCERTAIN, VIA_RESOLVE, StoredEffectEvent
 from journal.errors import EffectConflictError, EffectInFlightError
@@ -254,16 +254,8 @@ class Sagas:
         if sim.awaits_confirmation():
             return
         for key in self.uncertain_keys():
-            provider = self.providers[key]
-            provider.cancel_requests()
-            provider.is_resent = True
-            outcome = Accepted(provider.proof) if provider.deliveries else NotPerformed("checked")
-            sim.start(
-                "resolve",
-                self._resolution(key, outcome),
-                errors=(EffectConflictError, EffectInFlightError),
-                is_sync=True,
-            )
+            self.providers[key].is_resent = True
+            sim.resolve_truthfully(key)
 
     def overrule(self) -> None:
         """Try to allow another attempt of a charge that was compensated."""
@@ -313,12 +305,13 @@ class Sagas:
         return {key: count for key, count in counts.items() if count}
 
     def count_listed_failures(self) -> int:
-        """Return how many effects have given up in a way that an operator should see."""
+        """Return how many effects have failed or given up in a way that an operator should see."""
         count = 0
         for key, provider in self.providers.items():
             history = self._sim.audit.history(key)
             if history and provider.gave_up and provider.step.undo is None:
                 count += provider.gave_up == "GivenUp" or history[-1].may_have_happened
+            count += bool(history) and provider.has_failed
         return count
 
 

@@ -17,13 +17,15 @@ if TYPE_CHECKING:
     from tests.faults.simulation.shop.workload import ShopSimulation
 
 WEAKNESSES: Final = ("request-rejected", "request-lost", "reply-lost", "request-times-out", "request-times-out", "")
-"""The faults of which a provider suffers one at first, if its effect can give up."""
+"""The faults of which a provider suffers one at first, if its effect can give up or fail without a handler."""
 WEAK_REQUESTS_MAX: Final = 6
 THROTTLED_SUCCESS: Final = ("reply-lost", "retry-throttled")
 """The faults with which a request succeeds, but `run` raises `RetryAfter`. They would rarely coincide by chance."""
 COMMAND_STEPS_MAX: Final = 100
 
 IN_DOUBT: Final = "declines of a charge that had succeeded"
+FAILED_UNHANDLED: Final = "permanent failures without a handler"
+LEFT_TO_OPERATOR: Final = "declines in doubt with neither a handler nor a lookup"
 UNWANTED_UNSENT: Final = "effects unwanted before their first request"
 UNWANTED_SENT: Final = "effects unwanted after a request"
 OUT_OF_TIME: Final = "effects that ran out of time"
@@ -38,6 +40,8 @@ REFUSED_UNHANDLED: Final = "refusals without a handler"
 REFUSED_AFTER_SUCCESS: Final = "refusals of a command whose success a restore had lost"
 COUNTS: Final = (
     IN_DOUBT,
+    FAILED_UNHANDLED,
+    LEFT_TO_OPERATOR,
     UNWANTED_UNSENT,
     UNWANTED_SENT,
     OUT_OF_TIME,
@@ -59,6 +63,7 @@ class StepProvider(Provider):
     Attributes:
         handled_by: The owner numbers of the processes that have called the step's `on_permanent_failure`.
         patience: The step's `give_up_after` in seconds, if it has one.
+        has_failed: Whether a permanent failure without a handler has ended its event.
         gave_up: Why the effect has failed by giving up, if it has.
         is_in_doubt: Whether it gave up without knowing the outcome, which only `on_uncertain="continue"` allows.
         unwanted_in: The calls in which its `give_up_if` has returned `True`.
@@ -74,7 +79,9 @@ class StepProvider(Provider):
         self.handled_by: set[int] = set()
         self.is_unreliable = False
         self.run_timeout = self.window = None
-        if step.can_give_up:  # Only a repeat can use up `give_up_after` while an attempt is in doubt.
+        # Only a repeat can use up `give_up_after`, or be declined, while an attempt is in doubt.
+        is_fragile = step.can_give_up or (step.is_charge and step.undo is None)
+        if is_fragile:
             self.deduplicates = sim.chance(0.7)
         # `on_uncertain="continue"` must never pass a missing step. A lookup can therefore be inconclusive only if its
         # intent has a handler, or is repeated until it gives up.
@@ -83,13 +90,17 @@ class StepProvider(Provider):
         self.lookup = choose([*lookups, ""] if self.deduplicates else lookups)
         self.patience = choose((10, 100, 1_000)) if step.can_run_out_of_time else None
         self.on_uncertain = self._choose_on_uncertain()
+        is_plain = not step.can_give_up and step.undo is None
+        if is_plain and sim.chance(sim.bare_share):
+            self.make_bare()
+        self.has_failed = False
         self.gave_up: str | None = None
         self.is_in_doubt = False
         self.unwanted_in: set[Call] = set()
         self.is_rewound = False
         self.is_resent = False
         self.started_at: list[int] = []
-        self._weakness = choose(WEAKNESSES) if step.can_give_up else ""
+        self._weakness = choose(WEAKNESSES) if is_fragile else ""
         self._weak_requests = WEAK_REQUESTS_MAX
         self._first_faults = choose(((), THROTTLED_SUCCESS))
         self._sent_at: list[int] = []
@@ -97,7 +108,7 @@ class StepProvider(Provider):
 
     def _choose_on_uncertain(self) -> str | None:
         if not self.step.can_give_up and self.step.undo is None:
-            return self.sim.random.choice((None, "continue"))
+            return None if self.step.is_charge else self.sim.random.choice((None, "continue"))
         if not (self.step.can_give_up and self.deduplicates):
             return None
         if self.step.undo is None and self.sim.chance(0.8):
@@ -116,7 +127,7 @@ class StepProvider(Provider):
     @property
     def is_abandoned(self) -> bool:
         """Whether the step's `undo`, if it has one, replaces the rest of its event."""
-        return bool(self.handled_by or self.gave_up)
+        return bool(self.handled_by or self.gave_up or self.has_failed)
 
     def run(self) -> Any:
         if not current_call.get().process.is_killed:
@@ -174,6 +185,12 @@ class StepProvider(Provider):
         """Observe a record of the effect, which has just been committed."""
         if entry.phase is INTENT:
             self.started_at.append(entry.at)
+        elif entry.reason == "permanent" and entry.gave_up is None:
+            self.sim.check(not self.deliveries, "charge that happened has failed permanently", self.key)
+            self.sim.coverage[FAILED_UNHANDLED] += not self.has_failed
+            self.has_failed = True
+        elif entry.reason == "refusal-unconfirmed":
+            self.sim.coverage[LEFT_TO_OPERATOR] += self.step.undo is None and not self.lookup
 
     def give_up(self, cause: str, *, is_in_doubt: bool) -> None:
         """Check that the effect may fail by giving up, and forbid further requests."""
@@ -194,10 +211,6 @@ class StepProvider(Provider):
         sim.coverage[GIVEN_UP_IN_DOUBT] += is_in_doubt
         self.gave_up = cause
         self.is_in_doubt = is_in_doubt
-
-    def cancel_requests(self) -> None:
-        """Make sure that no request arrives that is still on its way."""
-        self.cancelled_through = self.requests
 
 
 class StepCommand:

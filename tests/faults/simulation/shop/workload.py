@@ -228,6 +228,7 @@ class ShopSimulation(Simulation):
             [Append(order, f"placed {key}"), expiry],
             [Append(order, f"placed {key}"), expiry, reminder],
             _payment(order, key),
+            [Append(order, f"tipped {key}")],
             [renewal, Load(other)],
             [reminder, renewal],
             [cancellation],
