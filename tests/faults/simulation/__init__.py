@@ -1,7 +1,8 @@
 """Deterministic simulation of several processes that share a journal in memory.
 
 A seed decides the order of threads and every fault: kills, lost and late requests, provider outages, restores and clock
-jumps. Running a seed again repeats its failure exactly.
+jumps. Running a seed again repeats its failure exactly. In some histories of each workload, intents are bare: they have
+no `idempotent`, `reconcile` or `on_uncertain`, and their provider doesn't deduplicate.
 
 The checks don't use the library's decision tables. `audit.py` checks each effect's records and requests, `waiting.py`
 checks cursors and the in-doubt limits, and `shop/` checks timers, compensations, giving up, repeats and commands. The

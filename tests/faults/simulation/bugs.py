@@ -14,6 +14,7 @@ from journal._consumers.concurrent.attempts import Attempts
 from journal._consumers.concurrent.feed import Feed
 from journal._consumers.concurrent.saver import Saver
 from journal._consumers.consume import EffectConsumer
+from journal._consumers.events import source
 from journal._consumers.progress import deferred
 from journal._consumers.project import ReadModelConsumer
 from journal._effects import endings as effect_endings, intents, ledger, lookups, outcomes, protocol
@@ -85,7 +86,17 @@ def _ignoring(knowledge: str, violation: str, faults: dict[str, float]) -> Bug:
     return Bug(lookups, "_knowledge", lambda real, *case: real(*case).replace(knowledge, "ended"), violation, faults)
 
 
+REPEATS_BARE_INTENTS: Final = Bug(
+    source,
+    "options_of",
+    lambda real, intent, **_: real(intent, has_policy=True),
+    "bare intent that may have happened was repeated",
+    {"bare": 0.8},
+)
+"""Treats a bare intent as idempotent for 23 hours, even without `on_unresolved`. Every workload has to notice that."""
+
 EFFECT_BUGS: Final = {
+    "bare intent is repeated": REPEATS_BARE_INTENTS,
     "intent is not guarded": _unguarded(intents, None),
     "late outcome replaces the first": _unguarded(outcomes, VIA_RUN),
     "stale answer is recorded": _unguarded(ledger, VIA_RECONCILE),
@@ -123,6 +134,7 @@ def _omit_key(real: Any, attempt: _CommandAttempt, request_with: Any, positions:
 
 
 COMMAND_BUGS: Final = {
+    "bare notice is repeated": REPEATS_BARE_INTENTS,
     "loaded stream is not guarded": Bug(_CommandAttempt, "_send", _ignore_loaded_streams, "on an old state"),
     "key is not stored": Bug(_CommandAttempt, "_send", _omit_key, "without their key|without storing its key"),
 }
@@ -148,6 +160,7 @@ _OUTAGE: Final = _BLOCKED | {"outages": 20, "backlog": 20, "repair": 0, "names":
 _NAMED_OUTAGE: Final = _BLOCKED | {"names": 3, "repair": 0, "operate": 0, "restore": 0}
 
 CONSUMER_BUGS: Final = {
+    "consumer repeats a bare intent": REPEATS_BARE_INTENTS,
     "cursor passes a deferred event": Bug(
         Scheduler, "settled_through", lambda _, scheduler, _saved: scheduler.read_through, "saved cursor", _BLOCKED
     ),
