@@ -54,5 +54,5 @@ class Providers:
             return None
 
         if kind == "deduplicating":
-            return Intent(key, run=run)
+            return Intent(key, run=run, idempotent="forever")
         return Intent(key, run=run, reconcile=reconcile, on_uncertain="continue")

@@ -317,14 +317,16 @@ class Model:
                 is_reader = self.cursor_streams[name] in (None, stream)
                 if is_reader and name not in past_cursors and cursor < o.position:
                     raise ExpectedError("InvalidCompactionError", stream=stream)
-            unsettled = self.unfinished() + [r for r in self.effects("uncertain") if not r.is_acknowledged]
-            blocking = {r.key for r in unsettled if r.belongs_to(o)}
-            if blocking - set(past_effects):
+            if self._unsettled_keys(o) - set(past_effects):
                 raise ExpectedError("InvalidCompactionError", stream=stream)
         self.floors[stream] = through
         self.dropped |= {o.position for o in self.operations if o.stream == stream and o.position <= through}
         self._add_other_record()
         return through
+
+    def _unsettled_keys(self, operation: Operation) -> set[Key]:
+        unsettled = self.unfinished() + [r for r in self.effects("uncertain") if not r.is_acknowledged]
+        return {r.key for r in unsettled if r.belongs_to(operation)}
 
     def reset(self, stream: str) -> int:
         if stream not in self.streams():
@@ -333,6 +335,8 @@ class Model:
             is_behind = any(o.position > max(cursor, self.floor(stream)) for o in self.present(stream))
             if is_behind and self.cursor_streams[name] in (None, stream):
                 raise ExpectedError("InvalidCompactionError", stream=stream)
+        if any(self._unsettled_keys(o) for o in self.present(stream) if not self.is_compacted(o)):
+            raise ExpectedError("InvalidCompactionError", stream=stream)
         self.epochs[stream] = self.epochs.get(stream, 1) + 1
         self.floors.pop(stream, None)
         self._add_other_record()

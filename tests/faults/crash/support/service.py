@@ -144,7 +144,7 @@ class Service:
         key = key_of(committed)
         provider = self.workspace.provider(committed.data.provider)
         if provider.kind == "deduplicating":
-            return Intent(key, run=lambda: self.deliver(provider, key))
+            return Intent(key, run=lambda: self.deliver(provider, key), idempotent="forever")
         return Intent(
             key,
             run=lambda: self.deliver(provider, key),

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from journal._effects import endings, ledger, outcomes
 from tests.faults.operations.permanent_failures.histories import VIOLATIONS, Result, Runner, explore
@@ -70,11 +71,12 @@ def test_permanent_failure_that_is_final_at_once_hides_a_charge(
 ) -> None:
     release = endings.release
 
-    def fail_at_once(progress: Any, started: Any, reason: Any, error: Exception) -> Any:
+    def fail_at_once(progress: Any, started: Any, reason: Any, error: Exception, *advice: Any) -> Any:
         if reason == ledger.UNCONFIRMED:
             progress.call.lookup = None
+            progress.call.intent = replace(progress.call.intent, on_uncertain="continue")
             return outcomes.record_failure(progress, started, error)
-        return release(progress, started, reason, error)
+        return release(progress, started, reason, error, *advice)
 
     monkeypatch.setattr(endings, "release", fail_at_once)
 

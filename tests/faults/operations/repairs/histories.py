@@ -259,8 +259,8 @@ class History:
         event = self.model.events[request.position]
         self.model.trace.append(f"{fate} {event.name}.{request.step}")
         self._check(request, shift)
-        event.is_declined = fate == "decline"
-        event.is_blocking = fate not in ("succeed", "decline")
+        event.is_declined = fate == "decline" and request.step not in event.timed_out
+        event.is_blocking = fate != "succeed" and not event.is_declined
         self.model.doubts.discard(event.position)
         self._delays.pop(event.position, None)
         if event.is_declined:
@@ -269,6 +269,11 @@ class History:
             return Response.DECLINED
         if event.is_blocking and self._is_concurrent_consumer:
             self._note_failure(event, event.kinds[request.step], fate)
+        if fate == "decline":
+            self.model.trace.append(f"decline-in-doubt {event.name}.{request.step}")
+            return Response.DECLINED
+        if fate in ("lose-request", "lose-response") and event.kinds[request.step] is Kind.IDEMPOTENT:
+            event.timed_out.add(request.step)
         if fate in ("reject", "throttle"):
             return Response.NOT_PERFORMED if fate == "reject" else Response.THROTTLED
         if fate != "lose-request" and not event.has_performed(request.step):

@@ -35,12 +35,12 @@ class Event:
         kinds: The kind of each effect, in order.
         performed: The idempotency key of each effect that has happened.
         may_be_overtaken: Whether it was ever parked or declined, which lets its stream continue.
+        timed_out: The idempotent effects that had a timeout since they were last resolved. No decline settles them.
         is_declined: Whether its last request failed permanently, and the operator has not resolved that.
         is_set_aside: Whether the operator has parked or dismissed it, and has not asked for a retry since.
         is_forbidden: Whether it has been set aside since before this shift, so that no attempt can be on its way.
         is_queued: Whether its retry was queued when a shift began, and it has not been declined or set aside since.
         is_held: Whether its retry was listed as failed when the shift began, and the operator has not acted since.
-        is_excused: Whether compaction deleted it as an unresolved permanent failure, which is a stated limit.
         is_erased: Whether its stream was erased. That dismisses it if it was parked or declined.
         is_blocking: Whether its last request has failed, and the operator has not acted on it since.
         not_before: The end of a delay that a consumer with several workers has stored for it, by the service's clock.
@@ -51,6 +51,7 @@ class Event:
     position: int
     kinds: list[Kind]
     performed: list[str] = field(default_factory=list)
+    timed_out: set[int] = field(default_factory=set)
     may_be_overtaken: bool = False
     is_declined: bool = False
     is_set_aside: bool = False
@@ -58,7 +59,6 @@ class Event:
     is_dismissed: bool = False
     is_queued: bool = False
     is_held: bool = False
-    is_excused: bool = False
     is_erased: bool = False
     is_blocking: bool = False
     not_before: int = 0
@@ -94,8 +94,6 @@ class Event:
             return "repaired" if self.may_be_overtaken else "in-order"
         if self.is_dismissed:
             return "dismissed"
-        if self.is_excused:
-            return "compacted-failure"
         if self.is_erased and self.may_be_overtaken:
             return "erased"
         raise ViolationError(f"lost: {self}")

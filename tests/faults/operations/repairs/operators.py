@@ -78,6 +78,7 @@ class Operator:
         resend = resend and not has_happened
         self._admin.resolve(record.key, outcome, resend=resend, expected_position=record.position, **SIGNED)
         event.is_declined = False
+        event.timed_out.discard(step)
         event.note_action()
         if resend and not event.is_dismissed:
             event.revive()
@@ -115,12 +116,8 @@ class Operator:
     def _compact(self) -> None:
         cursor = self._cursor().cursor
         passed = [position for position in self._model.events if position <= cursor]
-        listed = self._listed()
-        last = self._choose(listed + passed[-3:])
+        last = self._choose(self._listed() + passed[-3:])
         self._journal.store.compact(last.stream, last.position)
-        for event in self._model.events_through(last.stream, last.position):
-            if event.is_declined and event.position not in listed:
-                event.is_excused = True
         self._model.trace.append(f"compact {last.name}")
 
     def _erase(self) -> None:
