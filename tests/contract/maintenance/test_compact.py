@@ -253,7 +253,15 @@ def test_compacting_unknown_stream_raises(j: Journal) -> None:
 
 
 @pytest.mark.parametrize(
-    "through,options", [(True, {}), ("3", {}), (3.0, {}), (3, {"past_cursors": "reader"}), (3, {"past_effects": "key"})]
+    "through,options",
+    [
+        (True, {}),
+        ("3", {}),
+        (3.0, {}),
+        (3, {"past_cursors": "reader"}),
+        (3, {"past_effects": "key"}),
+        (3, {"past_failures": "no"}),
+    ],
 )
 @pytest.mark.invalid_input
 def test_wrong_argument_types_raise_type_error(j: Journal, through: Any, options: dict[str, Any]) -> None:
@@ -699,8 +707,8 @@ def test_each_reset_increments_epoch(j: Journal, open_journal: Callable[..., Jou
 
 def test_earlier_epochs_do_not_block_compaction(j: Journal) -> None:
     committed = fill(j)
-    leave_open(j, committed[0].effect_key("mail"))
     j.store.reset("s")
+    leave_open(j, committed[0].effect_key("mail"))
     j.save_cursor("reader", 0)
     size = j.head()
 

@@ -425,7 +425,7 @@ def test_empty_stream_stays_if_more_than_its_events_needs_it(open_journal: Open,
         j.admin.dismiss_event("mailer", event.position, **BY)
     if had == "erasure":
         j.admin.erase_stream("mail/a", **BY)
-    j.store.compact("mail/a", event.position)
+    j.store.compact("mail/a", event.position, past_failures=True)
     clock.advance(LONGER)
     assert forget(j).events
     clock.advance(LONGER)

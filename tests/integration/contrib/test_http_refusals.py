@@ -319,7 +319,7 @@ def test_new_work_in_a_restored_journal_can_fail_permanently_after_a_refusal(
         shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
         shop.j.append("new", Placed(), op_id="1")
         server.script = [502, 404, 402]
-        intent = Intent("charge", charge, idempotent="forever", permanent=http.Rejected)
+        intent = Intent("charge", charge, idempotent="forever", reconcile="repeat", permanent=http.Rejected)
 
         for reason in ("run-failed", "refused", "permanent"):
             shop.j.recover(0, intents=lambda _: [intent], stream="new")

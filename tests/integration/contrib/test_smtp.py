@@ -144,6 +144,24 @@ def test_failure_before_the_message_is_not_performed(send: Send, server: Server,
     assert len(server.envelopes) == 1
 
 
+@pytest.mark.parametrize(
+    "step, reply",
+    [
+        (STEPS["RCPT"], "550 5.1.1 <{}@example.org>: User unknown"),
+        (STEPS["RCPT"], "550 5.1.1 {}... User unknown"),
+        (STEPS["RCPT"], "452 the mailbox of {} is full"),
+        (FINAL, "554 {}@example.org blocks this sender"),
+    ],
+)
+def test_stored_reply_has_no_mailbox(j: Journal, send: Send, server: Server, step: str, reply: str) -> None:
+    server.faults = {step: reply.format("ann.lee")}
+
+    with pytest.raises(NotPerformed):
+        send(new_message(To="ann.lee@example.org"))
+
+    assert reply.format("***") in str(j.store.history(("mail", 1))[-1].error)
+
+
 @pytest.mark.parametrize("fault", ["disconnect", "stay silent"])
 def test_failed_ehlo_is_not_performed(send: Send, server: Server, fault: str) -> None:
     server.faults = {STEPS["EHLO"]: fault}
