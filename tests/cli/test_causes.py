@@ -103,7 +103,8 @@ def test_command_for_a_stuck_consumer_asks_only_about_its_effect(tmp_path: Path,
 def test_failed_idempotent_effect_is_not_uncertain_while_a_consumer_repeats_it() -> None:
     with journal.open(":memory:") as j:
         j.append("orders", 1, op_id="1")
-        j.save_cursor("receipts", j.recover(0, intents=lambda _: [journal.Intent("mail", run=partial(fail, "down"))]))
+        mail = journal.Intent("mail", run=partial(fail, "down"), idempotent="forever")
+        j.save_cursor("receipts", j.recover(0, intents=lambda _: [mail]))
         status = j.admin.status()
         assert (status.uncertain, status.cursors[0].reason) == (0, "failed")
 

@@ -75,7 +75,7 @@ def test_consumer_waits_for_a_huge_retry_delay(j: Journal, huge: float | timedel
     event = j.append("orders", 1, op_id="1")
     with j.consumer(
         "payments",
-        intents=lambda _: [Intent("charge", charge)],
+        intents=lambda _: [Intent("charge", charge, idempotent="forever")],
         start="beginning",
         concurrency=concurrency,
         retry=Retry(initial=huge, maximum=huge),

@@ -436,7 +436,7 @@ def test_intent_that_runs_again_after_an_unknown_outcome_logs_a_warning(
     send = Stub(error, "sent")
     logged_journal.append("orders", 7, op_id="7")
     for _ in range(2):
-        logged_journal.recover(0, intents=lambda _: [Intent(key="mail", run=send)])
+        logged_journal.recover(0, intents=lambda _: [Intent(key="mail", run=send, idempotent="forever")])
 
     lines = logger.named("effect_repeated")
     assert [(line.level, line.values["attempt"]) for line in lines] == [("warning", each) for each in attempts]

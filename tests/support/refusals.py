@@ -69,6 +69,13 @@ class RefusedShop:
     def _intents(self, _event: Committed) -> list[Intent]:
         lookup = self._look_up if self._has_lookup else None
         return [
-            Intent("charge", self._charge, reconcile=lookup, idempotent=3_600, permanent=DeclinedError),
+            Intent(
+                "charge",
+                self._charge,
+                reconcile=lookup,
+                idempotent=3_600,
+                permanent=DeclinedError,
+                on_uncertain=None if self._has_lookup else "continue",
+            ),
             Intent("ship", self._ship, idempotent=False),
         ]

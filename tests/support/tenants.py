@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Callable, Iterator
 from functools import partial
 from operator import attrgetter
-from typing import Any
+from typing import Any, Literal
 
 from journal import Committed, Intent, Journal, NotPerformed, Retry, Settled
 from journal.admin import CursorStatus
@@ -31,6 +31,7 @@ class Tenants:
     Attributes:
         errors: What the call for a tenant, or for one event, raises.
         at_most_once: The tenants whose calls are not idempotent.
+        on_uncertain: The option of that name for every call.
         deleted: The tenants for which `intents` raises.
         during: What the next call for an event does first.
     """
@@ -40,6 +41,7 @@ class Tenants:
         self.admin = j.admin
         self.errors: dict[str, BaseException] = {}
         self.at_most_once: set[str] = set()
+        self.on_uncertain: Literal["continue"] | None = None
         self.deleted: set[str] = set()
         self.during: dict[str, Callable[[], object]] = {}
         self.sent: list[str] = []
@@ -61,7 +63,8 @@ class Tenants:
             raise KeyError(event.stream)
         idempotent: Any = False if event.stream in self.at_most_once else "forever"
         send = partial(self._send, event)
-        return [Intent(event.effect_key("post"), send, idempotent=idempotent, permanent=ExpiredError)]
+        key = event.effect_key("post")
+        return [Intent(key, send, idempotent=idempotent, permanent=ExpiredError, on_uncertain=self.on_uncertain)]
 
     def _send(self, event: Committed) -> None:
         self.during.pop(event.op_id, lambda: None)()

@@ -31,6 +31,7 @@ class Agency:
         errors: What the next requests for each action raise.
         handled: The argument of each call of the charge's handler.
         charge_options: Overrides the options of the charge, as a deployment would.
+        request: The `request` of every step. Two consumers need one to share their effects.
     """
 
     def __init__(self, j: Journal) -> None:
@@ -40,6 +41,7 @@ class Agency:
         self.errors: dict[str, list[Exception]] = defaultdict(list)
         self.handled: list[EffectFailedError] = []
         self.charge_options: dict[str, Any] = {}
+        self.request: str | None = None
         self.intents: Callable[[Committed], Any] = self.trip
         self._active: set[tuple[str, str]] = set()
 
@@ -64,6 +66,7 @@ class Agency:
             "run": partial(self._send, event.stream, action),
             "reconcile": partial(self._find, event.stream, action),
             "permanent": Declined,
+            "request": self.request,
         }
         return Intent(**defaults | options)
 

@@ -20,7 +20,9 @@ def serve(j: Journal, answer: object) -> str | None:
 
     def intents(event: Committed) -> list[Intent]:
         if event.op_id == "order":
-            return [Intent("charge", Stub(answer), idempotent="forever", permanent=DeclinedError)]
+            return [
+                Intent("charge", Stub(answer), idempotent="forever", permanent=DeclinedError, on_uncertain="continue")
+            ]
         try:
             j.result("charge")
         except EffectFailedError:

@@ -157,12 +157,12 @@ def test_none_counts_at_once_for_an_attempt_that_a_restore_has_lost(
     open_default: Open, clock: Clock, tmp_path: Path
 ) -> None:
     log = tmp_path / "old.log"
-    with open_default(logger=json_logger(log)) as original:
+    with open_default(logger=(logger := json_logger(log))) as original:
         original.append("orders", {}, op_id="1")
         original.store.backup(tmp_path / "backup")
-        original.recover(0, intents=lambda _: [Intent("undeclared", run=str)])
+        # Earlier releases wrote this line, which has a key but no position. The confirmation must read past it.
+        logger.warning("intent_undeclared", journal_id=original.store.stats().journal_id, key="'undeclared'")
         leave_open(original, "k")
-    assert "intent_undeclared" in log.read_text()  # The confirmation must read past this line.
     journal.restore(tmp_path / "backup", tmp_path / "copy", clock=clock)
     j = open_default(tmp_path / "copy")
     j.admin.confirm_restored(logs=[log], actor="ann", reason="restored")

@@ -29,7 +29,7 @@ class NameTakenError(Exception):
 
 
 def create(j: Journal, answer: object) -> None:
-    with contextlib.suppress(TimeoutError, NotPerformed, EffectFailedError):
+    with contextlib.suppress(TimeoutError, NotPerformed, EffectFailedError, EffectUnresolvedError):
         j.run_effect("k", Stub(answer), permanent=NameTakenError, retry_failed=True)
 
 
@@ -39,6 +39,15 @@ def succeed(j: Journal) -> None:
 
 def refuse(j: Journal) -> None:
     create(j, NameTakenError())
+
+
+def refuse_and_continue(j: Journal) -> None:
+    """Record a permanent failure even if an earlier attempt may have succeeded."""
+    intent = Intent(
+        "k", Stub(NameTakenError()), idempotent="forever", permanent=NameTakenError, on_uncertain="continue"
+    )
+    j.append("orders", {}, op_id="7")
+    assert j.recover(0, intents=lambda _: [intent]).failed_permanently == 1
 
 
 def time_out(j: Journal) -> None:
@@ -92,6 +101,7 @@ WITHOUT_RESULT: dict[str, list[Step]] = {
     "not-performed": [lambda j: leave_failed(j, "k")],
     "timed-out": [time_out],
     "refused-in-doubt": [time_out, refuse],
+    "continued-in-doubt": [time_out, refuse_and_continue],
     "denied": [time_out, deny],
     "refused-and-denied": [refuse, deny],
 }
@@ -208,22 +218,23 @@ def test_refusal_in_a_backup_is_certain_only_after_the_confirmation(restore: Res
 
 
 @pytest.mark.parametrize(
-    "saved, lost, error",
+    "saved, lost, reason, error",
     [
-        ([refuse], [deny, succeed], EffectUnresolvedError),
-        ([], [time_out, refuse], EffectUnresolvedError),
-        ([time_out], [refuse], EffectUnresolvedError),
-        ([], [fail_to_connect, refuse], EffectFailedError),
+        ([refuse], [deny, succeed], "permanent", EffectUnresolvedError),
+        ([], [time_out, refuse], "refused", EffectUnresolvedError),
+        ([time_out], [refuse], "refused", EffectUnresolvedError),
+        ([time_out], [refuse_and_continue], "permanent", EffectUnresolvedError),
+        ([], [fail_to_connect, refuse], "permanent", EffectFailedError),
     ],
-    ids=["later-success", "logged-doubt", "saved-doubt", "no-doubt"],
+    ids=["later-success", "logged-doubt", "saved-doubt", "continued-doubt", "no-doubt"],
 )
 def test_restored_refusal_is_certain_only_if_no_other_attempt_may_have_happened(
-    restore: Restore, tmp_path: Path, saved: list[Step], lost: list[Step], error: type[Exception]
+    restore: Restore, tmp_path: Path, *, saved: list[Step], lost: list[Step], reason: str, error: type[Exception]
 ) -> None:
     j = restore(saved, lost)
     j.admin.confirm_restored(logs=[tmp_path / "old.log"], actor="ann", reason="restored")
     succeed(j)  # This sends nothing, and records a lost refusal again.
-    assert j.store.history("k")[-1].reason == "permanent"
+    assert j.store.history("k")[-1].reason == reason
 
     with pytest.raises(error):
         j.result("k")

@@ -25,7 +25,7 @@ NO_RETRY = Retry(initial=3600)
 
 
 def mail(send: Callable[[str], object], effect: str = "mail") -> Callable[[Committed], list[Intent]]:
-    return lambda event: [Intent(event.effect_key(effect), lambda: send(event.op_id))]
+    return lambda event: [Intent(event.effect_key(effect), lambda: send(event.op_id), idempotent="forever")]
 
 
 def consume(j: Journal, send: Callable[[str], object], name: str = "mail", **options: Any) -> BackgroundCall[None]:

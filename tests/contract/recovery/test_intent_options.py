@@ -1,4 +1,4 @@
-"""The options of an `Intent`, and the mistakes in intents that a consumer logs."""
+"""The options of an `Intent`."""
 
 from collections.abc import Callable, Iterable
 from datetime import timedelta
@@ -145,76 +145,6 @@ def test_new_guarantee_reuses_an_accepted_effect_and_conflicts_with_an_unfinishe
     assert (settled.reused, settled.ran, settled.stopped.reason) == (1, 0, "conflict")
 
 
-@pytest.mark.parametrize("options", [{}, {"idempotent": "forever"}, {"reconcile": str}, {"idempotent": 60}])
-def test_undeclared_intent_is_logged_once_by_recover_and_by_a_consumer(
-    open_journal: Open, options: dict[str, Any]
-) -> None:
-    j = open_journal(logger=(log := RecordingLogger()))
-    for op_id in ("1", "2"):
-        order(j, op_id)
-        j.recover(0, intents=mail(**options))
-
-    consume(j, "mail", mail(**options), order(j, "3"))
-    j.wait_for_cursor("mail", order(j, "4"))
-
-    consumers = [line.values.get("consumer") for line in log.named("intent_undeclared")]
-    assert consumers == ([] if options else [None, "mail"])
-
-
-@pytest.mark.parametrize("is_lazy", [False, True])
-@pytest.mark.parametrize("first,second,expected", [(None, None, ["sms"]), (None, 1, ["sms"]), (1, 1, [])])
-def test_shared_effect_is_logged_once_unless_both_give_a_request(
-    open_journal: Open, is_lazy: bool, first: object, second: object, expected: list[str]
-) -> None:
-    j = open_journal(logger=(log := RecordingLogger()))
-    order(j, "1")
-    last = order(j, "2")
-    consume(j, "mail", mail(request=first), last)
-    intents = mail(raising(Boom()), request=second)
-
-    consume(j, "sms", lazily(intents) if is_lazy else intents, last)
-
-    assert [line.values["consumer"] for line in log.named("effect_shared")] == expected
-
-
-def test_permanent_failure_of_another_consumer_is_logged_as_shared(open_journal: Open) -> None:
-    j = open_journal(logger=(log := RecordingLogger()))
-    position = order(j, "bad")
-
-    consume(j, "first", Shop().intents, position)
-    consume(j, "second", Shop().intents, position)
-
-    assert log.only("effect_shared").values["consumer"] == "second"
-
-
-@pytest.mark.parametrize("is_lazy", [False, True])
-def test_key_that_an_event_repeats_with_another_run_is_logged_once(open_journal: Open, is_lazy: bool) -> None:
-    j = open_journal(logger=(log := RecordingLogger()))
-    shipped: list[str] = []
-
-    def intents(event: Committed) -> list[Intent]:
-        return [Intent(event.effect_key("ship"), partial(shipped.append, item)) for item in ("book", "lamp")]
-
-    for op_id in ("1", "2"):
-        order(j, op_id)
-        j.recover(0, intents=lazily(intents) if is_lazy else intents)
-
-    assert shipped == ["book", "book"]
-    assert "an earlier intent of the event has its key" in log.only("effect_shared").values["reason"]
-
-
-def test_key_that_an_event_repeats_with_the_same_run_or_request_is_not_logged(open_journal: Open) -> None:
-    j = open_journal(logger=(log := RecordingLogger()))
-    order(j, "1")
-    same_run = [Intent("mail", "sent".upper), Intent("mail", "sent".upper)]
-    same_request = [Intent("sms", lambda: "first", request="ann"), Intent("sms", lambda: "second", request="ann")]
-
-    settled = j.recover(0, intents=lambda _: same_run + same_request)
-
-    assert settled.ran == 2
-    assert not log.named("effect_shared")
-
-
 @pytest.mark.parametrize("on_uncertain", [None, "stop"])
 def test_uncertain_charge_stops_the_order_although_its_mail_may_continue(j: Journal, on_uncertain: Any) -> None:
     shipped: list[str] = []
@@ -239,24 +169,13 @@ def test_uncertain_charge_stops_the_order_although_its_mail_may_continue(j: Jour
     assert (mail.count, charge.count, shipped) == (2, 2, ["ann"])
 
 
-@pytest.mark.invalid_input
-@pytest.mark.parametrize("on_uncertain", ["stop", "continue"])
-def test_on_uncertain_alone_is_rejected_before_anything_runs(j: Journal, on_uncertain: Any) -> None:
-    reserve, pay = Stub("reserved"), Stub(TimeoutError())
-    intents = [Intent("reserve", reserve, idempotent=False), Intent("pay", pay, on_uncertain=on_uncertain)]
-    position = order(j, "ann")
-
-    with pytest.raises(ValueError, match=r"effect 'pay' has on_uncertain=.*Pass idempotent=False"):
-        j.recover(0, intents=lambda _: intents)
-
-    assert (reserve.count, pay.count, j.head()) == (0, 0, position)
-
-
 @pytest.mark.parametrize(
     "declaration, sent",
-    [({"idempotent": False}, 1), ({"reconcile": lambda: None}, 1), ({"idempotent": timedelta(hours=23)}, 2)],
+    [({}, 1), ({"idempotent": False}, 1), ({"reconcile": lambda: None}, 1), ({"idempotent": timedelta(hours=23)}, 2)],
 )
-def test_on_uncertain_is_accepted_with_a_declaration(j: Journal, declaration: dict[str, Any], sent: int) -> None:
+def test_intent_with_on_uncertain_is_repeated_only_if_it_is_idempotent(
+    j: Journal, declaration: dict[str, Any], sent: int
+) -> None:
     send = Stub(TimeoutError())
     order(j, "ann")
 

@@ -163,7 +163,9 @@ def test_refusal_is_uncertain_if_a_release_removes_the_lookup(shop: Shop) -> Non
     assert (shop.record.reason, shop.charge.count, shop.ship.count) == ("refused", 2, 0)
 
 
-def test_refusal_without_a_lookup_is_final_and_logs_a_warning(shop: Shop) -> None:
+def test_refusal_without_a_lookup_is_final_and_logs_a_warning_if_the_intent_continues(shop: Shop) -> None:
+    shop.options["on_uncertain"] = "continue"
+
     settled = shop.be_refused(None)
 
     assert (settled, settled.failed_permanently, shop.doubts) == (shop.position, 1, [("warning", "charge")])

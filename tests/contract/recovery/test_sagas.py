@@ -359,6 +359,7 @@ def test_record_decides_whether_the_handler_is_called(
     agency: Agency, form: Any, *, was_handled: bool, has_handler: bool, caller: str, reason: str | None, is_called: bool
 ) -> None:
     agency.intents = lambda event: form([agency.charge(event), agency.step(event, "tickets")])
+    agency.request = "the same trip"
     agency.charge_options = {} if was_handled else WITHOUT_HANDLER
     agency.recover()
     agency.handled.clear()
@@ -390,7 +391,7 @@ def test_rollback_during_a_compensation_stops_until_the_handler_is_back(agency: 
 
 
 def test_new_handler_leaves_an_old_dismissed_failure_in_doubt_alone(agency: Agency) -> None:
-    agency.charge_options = WITHOUT_LOOKUP | WITHOUT_HANDLER
+    agency.charge_options = {**WITHOUT_LOOKUP, **WITHOUT_HANDLER, "on_uncertain": "continue"}
     time_out_first(agency)
     agency.recover()
     assert agency.admin.dismiss_event("trips", 1, **BY)

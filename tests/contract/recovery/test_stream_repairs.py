@@ -132,6 +132,7 @@ def test_webhooks_that_expire_after_errors_are_resent_only_with_force(tenants: T
     def expire_next_time(op_id: str) -> None:
         tenants.during[op_id] = partial(tenants.errors.__setitem__, op_id, ExpiredError())
 
+    tenants.on_uncertain = "continue"
     tenants.errors |= {"ann": OSError("503"), "ann-1": ExpiredError(), "bob": ExpiredError()}
     tenants.during |= {op_id: partial(expire_next_time, op_id) for op_id in ANN[1:]}
     tenants.append(*ANN, "bob-1")

@@ -1,5 +1,6 @@
 """Work that a restore has lost is done again, and the provider would now give another answer."""
 
+from functools import partial
 from typing import Any
 
 import pytest
@@ -106,21 +107,31 @@ def test_logged_permanent_failure_ends_the_open_attempt_in_the_backup(shop: Shop
     assert not list(shop.j.store.verify(deep=True))
 
 
-@pytest.mark.parametrize("first, is_in_doubt", [(time_out, True), (refuse, False)])
+@pytest.mark.parametrize(
+    "first, on_uncertain, stop, is_in_doubt",
+    [(time_out, None, "uncertain", True), (time_out, "continue", None, True), (refuse, None, None, False)],
+)
 @pytest.mark.parametrize("is_first_in_backup", [False, True])
 def test_logged_permanent_failure_prevents_the_retry_of_an_idempotent_effect(
-    shop: Shop, first: object, is_in_doubt: bool, is_first_in_backup: bool
+    shop: Shop,
+    *,
+    first: object,
+    on_uncertain: str | None,
+    stop: str | None,
+    is_in_doubt: bool,
+    is_first_in_backup: bool,
 ) -> None:
     carrier = Stub(first, decline, "shipped")
+    ship = partial(work, shop, carrier, idempotent="forever", on_uncertain=on_uncertain)
     shop.back_up()
-    work(shop, carrier, idempotent="forever")
+    ship()
     if is_first_in_backup:
         shop.back_up()
-    work(shop, carrier, idempotent="forever")
+    ship()
     shop.restore()
     shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
 
-    assert work(shop, carrier, idempotent="forever") is None
+    assert ship() == stop
 
     assert (carrier.count, shop.sent, may_have_shipped(shop)) == (2, [], is_in_doubt)
 

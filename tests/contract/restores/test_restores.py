@@ -69,10 +69,15 @@ def test_logged_idempotent_effect_runs_again_only_within_its_window(shop: Shop, 
     assert len(shop.sent) == requests
 
 
-@pytest.mark.parametrize("backup_has", ["nothing", "refusal", "open attempt"])
-def test_logged_success_of_an_intent_that_declares_nothing_is_uncertain(shop: Shop, backup_has: str) -> None:
+@pytest.mark.parametrize(
+    "backup_has, policy",
+    [("nothing", None), ("refusal", None), ("nothing", "retry"), ("refusal", "retry"), ("open attempt", "retry")],
+)
+def test_logged_success_of_an_intent_that_declares_nothing_is_uncertain(
+    shop: Shop, backup_has: str, policy: Any
+) -> None:
     def recover(run: Callable[[], object]) -> journal.Settled:
-        return shop.j.recover(0, intents=lambda _: [Intent("k", run=run)])
+        return shop.j.recover(0, intents=lambda _: [Intent("k", run=run)], on_unresolved=policy)
 
     shop.j.append("orders", Placed(), op_id="1")
     if backup_has != "nothing":
@@ -86,11 +91,17 @@ def test_logged_success_of_an_intent_that_declares_nothing_is_uncertain(shop: Sh
     assert recover(shop.send).ran == 1
 
 
-def test_logged_open_attempt_of_an_intent_that_declares_nothing_is_repeated(shop: Shop) -> None:
+@pytest.mark.parametrize("then, now, ran", [(None, None, 0), ("retry", None, 0), ("retry", "retry", 1)])
+def test_logged_open_attempt_of_a_bare_intent_is_repeated_only_with_on_unresolved(
+    shop: Shop, then: Any, now: Any, ran: int
+) -> None:
     intents = [Intent("k", run=mock.Mock(side_effect=[TimeoutError, "sent"]))]
-    shop.lose(lambda: shop.j.recover(0, intents=lambda _: intents))
+    shop.lose(lambda: shop.j.recover(0, intents=lambda _: intents, on_unresolved=then))
     shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
-    assert shop.j.recover(0, intents=lambda _: intents).ran == 1
+
+    settled = shop.j.recover(0, intents=lambda _: intents, on_unresolved=now)
+
+    assert (settled.ran, settled.uncertain) == (ran, 1 - ran)
 
 
 def test_event_stops_if_a_step_gives_a_logged_effect_another_request(shop: Shop) -> None:
