@@ -193,12 +193,12 @@ def test_owner_that_grants_access_to_itself_locks_out_a_role_that_may_read_all_d
 def test_dump_of_rc8_needs_a_migration_before_the_grants(cluster: Cluster, owner: str, tmp_path: Path) -> None:
     reader, _, _, writer = add_roles(cluster, *ACCESS_LEVELS)
     Fixture("v1.0.0rc8", "giving_up", "postgres").load(owner, tmp_path)
-    journal.open(owner, create=True).close()
+    journal.open(owner).close()
     restore_without_privileges(cluster, owner)
     grant_each_level(owner)
     assert ("reader", "apply_batch") in sql(owner, CALLABLE_ROUTINES)
 
-    assert run("init", owner).exit_code == 0
+    assert run("store", "migrate", owner).exit_code == 0
     grant_each_level(owner)
 
     with pytest.raises(PermissionError, match="grant_access"):
@@ -234,7 +234,7 @@ def test_each_role_keeps_its_access_through_a_migration(
     sql(owner, "ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO reader, enqueuer")
     before = {name: set(sql(owner, GRANTS, f"{name}_v6")) for name in ("enqueue", "send")}
 
-    assert run("init", owner).exit_code == 0
+    assert run("store", "migrate", owner).exit_code == 0
 
     assert {name: set(sql(owner, GRANTS, f"{name}_v11")) for name in before} == before
     with pytest.raises(PermissionError, match="grant_access"):
@@ -322,14 +322,14 @@ def test_schema_in_which_others_can_create_objects_is_refused(new_cluster: Any, 
     sql(url.replace("postgres@", "intruder:secret@"), "CREATE FUNCTION setval(text, int) RETURNS bigint RETURN 1")
 
     with pytest.raises(PermissionError, match=f'REVOKE CREATE ON SCHEMA "public" FROM {grantee}'):
-        journal.open(url)
+        journal.open(url, create=True)
     sql(admin, f"REVOKE CREATE ON SCHEMA public FROM {grantee}")
     with pytest.raises(PermissionError, match="a routine that belongs to intruder"):
-        journal.open(url)
+        journal.open(url, create=True)
     assert sql(url, "SELECT to_regclass('log')") == [(None,)]
 
     sql(url, "DROP FUNCTION public.setval")
-    journal.open(url).close()
+    journal.open(url, create=True).close()
     sql(admin, f"GRANT CREATE ON SCHEMA public TO {grantee}")
     with pytest.raises(PermissionError, match="can create objects"):
         journal.open(url, readonly=True)
