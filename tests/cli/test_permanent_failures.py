@@ -17,7 +17,7 @@ def test_true_decline_needs_no_operator(tmp_path: Path) -> None:
         shop.work(after=600)
         effect = shop.admin.describe_effect("charge")
         assert effect is not None
-        assert "a lookup has yet to rule out an earlier success" in str(effect.cause)
+        assert "an earlier attempt may have succeeded" in str(effect.cause)
         assert not shop.admin.status().needs_operator
 
         shop.clock.advance(90)  # The grace period has ended, but the program has not run again.

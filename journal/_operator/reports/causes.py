@@ -19,7 +19,7 @@ _CODE: Final = re.compile(
 )
 """A status or error code. It may be all that distinguishes an expired API key from a declined card."""
 
-_UNCONFIRMED: Final = "A retry failed permanently, and a lookup has yet to rule out an earlier success"
+_UNCONFIRMED: Final = "A retry failed permanently, but an earlier attempt may have succeeded"
 _FOUND: Final = "An attempt failed permanently, but the lookup found a result"
 _ERASED: Final = "the provider's error was erased"
 _HASHED_AS: Final = {

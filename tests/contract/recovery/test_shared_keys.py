@@ -112,6 +112,7 @@ def test_cursor_stops_at_anothers_key_until_it_has_its_own(j: Journal, mail: Any
     assert (text.count, j.head()) == (0, head)
     (status,) = (each for each in j.admin.consumers() if each.name == "sms")
     assert (status.advice or "").lower() == f"{reason}.".lower()
+    assert status.is_stuck  # No retry can end this conflict.
 
     assert send(j, "sms", text, "text").stopped is None
     assert text.count == 1
