@@ -249,7 +249,7 @@ def test_cancelled_recovery_is_recorded_consistently_with_provider(scenario: Sce
         ask, again = c.effect_key("ask"), c.effect_key("again")
         batch = [
             Intent(ask, run=deliveries.run(ask), reconcile=deliveries.find(ask)),
-            Intent(again, run=deliveries.run(again)),
+            Intent(again, run=deliveries.run(again), idempotent="forever"),
         ]
         return batch if as_list else iter(batch)
 

@@ -39,7 +39,8 @@ def test_orphaned_effect_stops_recovery(
     if link == "effect_key":
         leave_open(j, key)
     else:
-        j.recover(0, intents=lambda _: [Intent(key, Stub(Boom()), reconcile=unused() if link == "open" else None)])
+        charge = Intent(key, Stub(Boom()), idempotent=False if link == "open" else "forever")
+        j.recover(0, intents=lambda _: [charge])
 
     assert stop(j.recover(0, intents=lambda _: container(renamed))) == ("orphaned", key)
     assert j.get_effect("payment") is None
