@@ -42,7 +42,10 @@ class Service:
         """Return whether the consumer has reached the end."""
 
         def intents(event: Committed) -> list[Intent]:
-            return [Intent(event.effect_key(step), partial(self.send, step), idempotent=3600) for step in STEPS[name]]
+            return [
+                Intent(event.effect_key(step), partial(self.send, step), idempotent=3600, request=step)
+                for step in STEPS[name]
+            ]
 
         return self.shop.j.recover(name, intents=intents, start="beginning").stopped is None
 

@@ -227,6 +227,7 @@ def test_commands_work_while_the_journal_is_open(tmp_path: Path) -> None:
             "cancel-timer",
             "release-timers",
             "demo",
+            "init",
             "ui",
             "erase",
             "store confirm-restored",

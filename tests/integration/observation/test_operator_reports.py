@@ -14,7 +14,6 @@ from journal import Committed, Intent, Journal, NotPerformed
 from journal._consumers.progress import deferred
 from journal._support.times import to_datetime
 from journal.contrib.prometheus import JournalCollector
-from journal.errors import EffectFailedError
 from journal.testing import ManualClock
 from tests.integration.ui.support import mounted
 from tests.support.cli import printed_command, run, run_json
@@ -93,26 +92,21 @@ def test_cancellations_are_only_a_warning(j: Journal, location: Any, *, is_handl
         assert "API key" not in shown
 
 
-def decline_after_a_timeout(j: Journal, *, is_direct: bool) -> None:
+def decline_after_a_timeout(j: Journal, *, is_named: bool) -> None:
     pay = Stub(TimeoutError(), DeclinedError("insufficient funds"))
-    options: dict[str, Any] = {"run": pay, "idempotent": "forever", "permanent": DeclinedError}
-    if is_direct:
-        with pytest.raises(TimeoutError):
-            j.run_effect("charge", **options)
-        with pytest.raises(EffectFailedError):
-            j.run_effect("charge", **options)
-        return
+    intents = Stub([Intent("charge", pay, idempotent="forever", permanent=DeclinedError, on_uncertain="continue")])
+    cursor = "checkout" if is_named else 0
     j.append("orders", {}, op_id="order-1")
-    while j.recover("checkout", intents=lambda _: [Intent("charge", **options)]).stopped:
-        pass
+    assert j.recover(cursor, intents=intents).stopped
+    assert j.recover(cursor, intents=intents).failed_permanently == 1
 
 
 @pytest.mark.parametrize("has_happened", [False, True], ids=["not-paid", "paid"])
-@pytest.mark.parametrize("is_direct", [False, True], ids=["consumer", "direct"])
+@pytest.mark.parametrize("is_named", [True, False], ids=["consumer", "unnamed"])
 def test_failure_in_doubt_is_a_warning_until_its_printed_command_has_run(
-    j: Journal, location: Any, *, is_direct: bool, has_happened: bool
+    j: Journal, location: Any, *, is_named: bool, has_happened: bool
 ) -> None:
-    decline_after_a_timeout(j, is_direct=is_direct)
+    decline_after_a_timeout(j, is_named=is_named)
 
     assert metric(j, "journal_effects_failed_in_doubt") == 1
     assert "1 failed effect may have happened." in page(j)
@@ -130,7 +124,7 @@ def test_failure_in_doubt_is_a_warning_until_its_printed_command_has_run(
 
 
 def test_failure_in_doubt_is_listed_once(j: Journal, location: Any) -> None:
-    decline_after_a_timeout(j, is_direct=False)
+    decline_after_a_timeout(j, is_named=True)
 
     assert metric(j, "journal_consumer_permanent_failures", cursor="checkout") == 0
     assert "No action required: 1 failed effect may have happened." in page(j)

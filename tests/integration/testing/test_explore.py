@@ -218,9 +218,9 @@ def test_operator_does_not_hide_a_lookup_that_always_raises() -> None:
 EXPIRED = "    The idempotency key of charge has expired."
 
 
-@pytest.mark.parametrize("options", [{}, {"idempotent": DAY / 2, "reconcile": "repeat"}], ids=["default", "repeat"])
+@pytest.mark.parametrize("options", [{}, {"reconcile": "repeat"}], ids=["idempotent", "repeat"])
 def test_history_says_once_that_a_key_has_expired(options: dict[str, Any]) -> None:
-    story = story_of(paying_once(charging(permanent=Declined, **options)), state=ORDERS)
+    story = story_of(paying_once(charging(permanent=Declined, idempotent=DAY / 2, **options)), state=ORDERS)
 
     assert story.count(EXPIRED) == 1
     assert story[story.index(EXPIRED) - 1] == "  * two days pass during charge."

@@ -315,7 +315,7 @@ def test_stuck_consumer_that_retries_by_itself_shows_its_next_attempt(tmp_path: 
 
 def test_page_promises_no_repeat_if_the_event_is_gone(tmp_path: Path) -> None:
     with journal.open(tmp_path, create=True) as j, mounted(j, allow_writes=True) as client:
-        j.store.compact("sales", Payouts(j).refuse("ann").position)
+        j.store.compact("sales", Payouts(j).refuse("ann").position, past_failures=True)
         (refused,) = j.effects(phase="failed")
 
         text = client.get("effect", params={"key": json.dumps(refused.key)}).text

@@ -64,7 +64,7 @@ def fail_payout(payouts: Payouts, state: str) -> Committed:
     if state == "dismissed":
         admin.dismiss_event("payouts", event.position, **BY)
     if state == "gone":
-        payouts.j.store.compact("sales", event.position)
+        payouts.j.store.compact("sales", event.position, past_failures=True)
     return event
 
 
