@@ -114,7 +114,8 @@ def test_every_history_pays_each_seller_at_most_once_and_reports_the_truth(
 
 @pytest.mark.not_on("darwin", "win32", reason="the scenario inherits the guide's modules through a fork")
 def test_no_crash_repeats_a_payout_or_loses_the_join() -> None:
-    edit("payouts.py", "idempotent=False", 'idempotent="forever"')  # A kill may leave the summary itself uncertain.
+    # A kill may leave the summary itself uncertain.
+    edit("payouts.py", 'on_uncertain="continue"', 'idempotent="forever", on_uncertain="continue"')
 
     def scenario(path: str) -> None:
         assert pay(["ann", "bob"], path) == [{"ann": "paid", "bob": "paid"}]
