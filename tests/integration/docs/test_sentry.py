@@ -19,7 +19,7 @@ events = queue.Queue()
 sentry_sdk.get_client().options["before_send"] = lambda event, hint: events.put(event)
 
 def charges(event):
-    return [journal.Intent("charge", run=lambda: 1 / 0)]
+    return [journal.Intent("charge", run=lambda: 1 / 0, idempotent="forever")]
 
 with journal.open(":memory:") as j:
     j.append("orders", 7, op_id="7")

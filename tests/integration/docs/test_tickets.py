@@ -166,7 +166,7 @@ def test_two_processes_without_create_survive_a_kill_and_a_migration(
             patch.setenv("DATABASE_URL", cluster.url)
             run_module("alembic", *arguments)
 
-    assert cli.run("store", "migrate", cluster.url).exit_code == 0
+    assert cli.run("init", cluster.url).exit_code == 0
     alembic("upgrade", "0001")
     create_role(cluster.url)
     check_sql_once_works_without_create(service_url)
