@@ -11,14 +11,15 @@ from functools import partial
 
 from journal._effects import ledger
 from journal._effects.calls import EffectCall, Progress
+from journal._effects.options import is_bare
 from journal._effects.reading import last_permanent_failure
 from journal._format.records import IDEMPOTENT, StoredEffectEvent
 from journal._primitives.requests import Read, Steps
 
 
 def is_logged_as_unconfirmed(call: EffectCall) -> bool:
-    """Return whether the old logs of an idempotent effect end in an unconfirmed permanent failure."""
-    if call.logged is None or call.options.guarantee is not IDEMPOTENT:
+    """Return whether the old logs of an effect that may have been repeated end in an unconfirmed permanent failure."""
+    if call.logged is None or not _may_have_been_repeated(call):
         return False
     return bool(call.logged.failure) and call.logged.has_open_attempt
 
@@ -28,9 +29,14 @@ def is_logged_in_doubt(call: EffectCall, state: ledger.State | None) -> bool:
     if call.logged is None:
         return False
     # Other effects are not repeated while in doubt, and so can fail in doubt only by giving up.
-    if call.options.guarantee is not IDEMPOTENT and not call.logged.gave_up:
+    if not _may_have_been_repeated(call) and not call.logged.gave_up:
         return False
     return call.logged.is_failure_in_doubt or ledger.is_open(state)
+
+
+def _may_have_been_repeated(call: EffectCall) -> bool:
+    """Return whether an earlier call may have sent the effect again while its outcome was unknown."""
+    return call.options.guarantee is IDEMPOTENT or is_bare(call.intent)  # That call may have had `on_unresolved`.
 
 
 def read_latest(progress: Progress, attempt: StoredEffectEvent) -> Steps[StoredEffectEvent | None]:

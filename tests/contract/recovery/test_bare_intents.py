@@ -119,6 +119,24 @@ def test_run_effect_and_recover_share_a_running_attempt(j: Journal, is_recover_f
     assert charge.count == 1
 
 
+def test_run_effect_shares_an_attempt_that_follows_another_effect(j: Journal) -> None:
+    charge = BlockingStub("receipt")
+    j.append("order", "placed", op_id="request")
+    first = BackgroundCall(lambda: j.recover(0, intents=lambda _: [Intent("hold", str), Intent("charge", charge)]))
+    charge.wait_until_entered()
+    second = BackgroundCall(lambda: j.run_effect("charge", unused()))
+    wait_for_waiters(j, 1)
+    charge.open()
+    assert (first.result().ran, second.result()) == (2, "receipt")
+
+
+def test_intent_that_can_give_up_is_not_repeated_by_on_unresolved(j: Journal) -> None:
+    charge = Stub(TimeoutError(), "receipt")
+    options: dict[str, Any] = {"declares": {"give_up_if": lambda: False}, "on_unresolved": "retry"}
+    assert [reason_of(recover(j, charge, **options)) for _ in range(2)] == ["unresolved", "uncertain"]
+    assert charge.count == 1
+
+
 def test_run_effect_does_not_repeat_the_attempt_of_a_bare_intent(j: Journal) -> None:
     charge = Stub(TimeoutError(), "receipt")
     recover(j, charge)

@@ -68,7 +68,7 @@ def test_one_request_does_not_make_two_intents_one(j: Journal, requests: tuple[A
 
 def test_equal_partials_and_equal_requests_are_one_effect(j: Journal) -> None:
     pay, mail = Stub("paid"), Stub("sent")
-    intents = [Intent("pay", partial(pay, "ann", cents=5)) for _ in range(2)]
+    intents = [Intent("pay", partial(pay, partial(str, "ann"), cents=5)) for _ in range(2)]
     intents += [Intent("mail", partial(mail, copy), request="welcome") for copy in range(2)]
     assert j.recover(0, intents=lambda _: intents).ran == 2
     assert (pay.count, mail.count) == (1, 1)
@@ -111,7 +111,8 @@ def test_cursor_stops_at_anothers_key_until_it_has_its_own(j: Journal, mail: Any
     assert reason.index("keep the key") < reason.index("Change this consumer's key")
     assert (text.count, j.head()) == (0, head)
     (status,) = (each for each in j.admin.consumers() if each.name == "sms")
-    assert (status.advice or "").lower() == f"{reason}.".lower()
+    assert (status.reason, status.is_stuck) == ("conflict", True)
+    assert f"{status.error} {status.advice}".lower().startswith(reason.lower())
     assert status.is_stuck  # No retry can end this conflict.
 
     assert send(j, "sms", text, "text").stopped is None
@@ -150,6 +151,13 @@ def test_request_lets_two_cursors_share_an_effect(
     assert send(j, "audit", mail, request="welcome").reused == 1
     assert mail.count == 1
     assert len(log.named("effect_shared")) == lines
+
+
+def test_different_requests_are_not_blamed_on_the_other_cursor(j: Journal) -> None:
+    send(j, "mail", Stub("sent"), request="welcome")
+    assert "different request" in conflict_of(send(j, "sms", unused(), request="code"))
+    (status,) = (each for each in j.admin.consumers() if each.name == "sms")
+    assert "delete" not in str(status.advice)
 
 
 def test_recover_without_a_name_may_do_any_cursors_work(j: Journal) -> None:

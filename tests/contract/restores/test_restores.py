@@ -91,17 +91,26 @@ def test_logged_success_of_an_intent_that_declares_nothing_is_uncertain(
     assert recover(shop.send).ran == 1
 
 
-@pytest.mark.parametrize("then, now, ran", [(None, None, 0), ("retry", None, 0), ("retry", "retry", 1)])
-def test_logged_open_attempt_of_a_bare_intent_is_repeated_only_with_on_unresolved(
-    shop: Shop, then: Any, now: Any, ran: int
-) -> None:
+@pytest.mark.parametrize("now", [None, "retry"])
+@pytest.mark.parametrize("then", [None, "retry"])
+def test_logged_open_attempt_of_a_bare_intent_is_never_repeated(shop: Shop, then: Any, now: Any) -> None:
     intents = [Intent("k", run=mock.Mock(side_effect=[TimeoutError, "sent"]))]
     shop.lose(lambda: shop.j.recover(0, intents=lambda _: intents, on_unresolved=then))
     shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
 
     settled = shop.j.recover(0, intents=lambda _: intents, on_unresolved=now)
 
-    assert (settled.ran, settled.uncertain) == (ran, 1 - ran)
+    assert (settled.ran, settled.uncertain) == (0, 1)
+
+
+def test_logged_decline_of_a_repeated_bare_intent_is_no_certain_failure(shop: Shop) -> None:
+    intents = [Intent("k", run=mock.Mock(side_effect=[TimeoutError, LookupError]), permanent=LookupError)]
+    shop.lose(lambda: [shop.j.recover(0, intents=lambda _: intents, on_unresolved="retry") for _ in range(2)])
+    shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")
+
+    settled = shop.j.recover(0, intents=lambda _: intents)
+
+    assert (settled.failed_permanently, settled.uncertain) == (0, 1)
 
 
 def test_event_stops_if_a_step_gives_a_logged_effect_another_request(shop: Shop) -> None:
