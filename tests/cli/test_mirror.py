@@ -543,7 +543,7 @@ def test_move_and_reindex_need_the_mirror_to_be_forgotten() -> None:
 
 @pytest.mark.slow
 def test_running_service_obeys_a_start_a_stop_and_another_start(service: Interpreter) -> None:
-    service.run("j = journal.open(path); j.append('orders', 'book', op_id='1')")
+    service.run("j = journal.open(path, create=True); j.append('orders', 'book', op_id='1')")
 
     assert "same device" in succeed("store", "start-mirror", SHOP, MIRROR)
     service.run("j.append('orders', 'pen', op_id='2')")
