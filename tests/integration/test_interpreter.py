@@ -55,7 +55,7 @@ OPTIMIZED = """
 import asyncio, journal
 
 async def main():
-    async with journal.open_async("j") as a:
+    async with journal.open_async("j", create=True) as a:
         try:
             await anext(a.read(after=999))
         except journal.errors.InvalidCursorError:

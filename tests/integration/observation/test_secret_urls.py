@@ -36,14 +36,24 @@ def server(caplog: pytest.LogCaptureFixture) -> Iterator[Server]:
         yield server
 
 
+@contextlib.contextmanager
+def quoting_rejections() -> Iterator[None]:
+    """Put the body of a rejection into an error, as an effect's own code may. `http.send` leaves it out."""
+    try:
+        yield
+    except http.Rejected as error:
+        raise httpx.HTTPError(f"{error}: {error.response.text}") from error
+
+
 def send(url: str) -> None:
-    with httpx.Client(verify=TLS, trust_env=False) as client:
+    with httpx.Client(verify=TLS, trust_env=False) as client, quoting_rejections():
         http.send(client, client.build_request("POST", url))
 
 
 async def send_async(url: str) -> None:
     async with httpx.AsyncClient(verify=TLS, trust_env=False) as client:
-        await http.send_async(client, client.build_request("POST", url))
+        with quoting_rejections():
+            await http.send_async(client, client.build_request("POST", url))
 
 
 def look_up(url: str) -> None:

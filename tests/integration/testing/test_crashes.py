@@ -940,7 +940,7 @@ def test_untestable_scenario_raises() -> None:
     with pytest.raises(RuntimeError, match=r"provider 2 counted no deliveries .* outside the scenario's process"):
         crash_points(count_inside, provider, stub)
     for scenario in (partial(deliver_once, provider=provider, suffix="-other"), partial(in_memory, provider)):
-        with pytest.raises(RuntimeError, match="no journal at the path it received"):
+        with pytest.raises(RuntimeError, match="never opened its journal"):
             crash_points(scenario, provider)
 
 

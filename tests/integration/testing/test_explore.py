@@ -173,7 +173,7 @@ def paying_once(intents: Callable[[Bank, Committed], Any], *, may_need_operator:
 
 
 def test_double_payment_after_a_key_has_expired_is_found() -> None:
-    scenario = paying_once(charging(idempotent="forever", permanent=Declined))
+    scenario = paying_once(charging(idempotent="forever", permanent=Declined), may_need_operator=True)
 
     assert story_of(scenario, state=ORDERS) == [
         "    'placed' is stored in order-1.",
@@ -218,7 +218,7 @@ def test_operator_does_not_hide_a_lookup_that_always_raises() -> None:
 EXPIRED = "    The idempotency key of charge has expired."
 
 
-@pytest.mark.parametrize("options", [{}, {"reconcile": "repeat"}], ids=["idempotent", "repeat"])
+@pytest.mark.parametrize("options", [{"on_uncertain": "continue"}, {"reconcile": "repeat"}], ids=["continue", "repeat"])
 def test_history_says_once_that_a_key_has_expired(options: dict[str, Any]) -> None:
     story = story_of(paying_once(charging(permanent=Declined, idempotent=DAY / 2, **options)), state=ORDERS)
 
@@ -446,7 +446,8 @@ def test_each_effect_gets_its_own_retries() -> None:
                 raise RetryAfter(1)
 
         place(j)
-        assert not work(lambda _: [Intent(("mail", number), partial(send, number)) for number in range(9)])
+        mails = [Intent(("mail", number), partial(send, number), idempotent="forever") for number in range(9)]
+        assert not work(lambda _: mails)
 
     explore(scenario, surprises=1)
 
