@@ -189,7 +189,7 @@ class _Recovery(EffectRounds):
 
     def _sleep_through(self, stop: Stop, deadline: float) -> Steps[bool]:
         """Sleep until a stop's `retry_at`. Return `False` at once if the call has to end instead."""
-        retry_at = failures.end_of_grace(stop)
+        retry_at = stop.delay_ends_at if failures.is_wait(stop) else failures.end_of_grace(stop)
         if retry_at is None:
             return False
         seconds = max((retry_at - self._ctx.now()) / 1e9, _SLEEP_SECONDS_MIN)

@@ -80,6 +80,9 @@ class FakeSource:
     def find_orphan(self, work: EventWork[Order, FakeEffect]) -> Steps[None]:
         return done(None)
 
+    def stop_reason(self, work: object, error: Exception) -> Steps[None]:
+        yield from ()
+
     def passes_logged(self, committed: object) -> bool:
         return False
 

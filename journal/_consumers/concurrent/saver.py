@@ -162,6 +162,8 @@ class Saver:
         scheduler, row = self._scheduler, self._cursor.row
         if self._has_progressed():
             row = failures.after_progress(self._ctx, row, scheduler.settled_through(row.cursor))
+        if row.failure is not None and row.failure.reason == failures.WAITING:
+            row = replace(row, failure=None)  # `recover` has stopped there, but here only that event's group waits.
         is_resending = not self._actions.index.queued.isdisjoint(scheduler.running)
         if is_resending:
             row = replace(row, crashes=self.crashes)
@@ -169,7 +171,7 @@ class Saver:
             row = replace(row, revision=next_revision(row, self._ctx.now()))
         summary = scheduler.summary()
         waiting = None
-        if summary.deferred or summary.failed:
+        if summary.deferred or summary.failed or summary.not_ready:
             waiting = self._waiting_counts(summary)
             row = replace(row, active_at=self._ctx.now())  # The cursor may stay where it is for days.
         row = replace(row, unreadable=self._attempts.last_unreadable())
