@@ -70,7 +70,9 @@ def open_other(postgres_url: str) -> Iterator[Open]:
     with contextlib.ExitStack() as stack:
 
         def open_one(failover: str = "detect", **options: Any) -> Journal:
-            return stack.enter_context(journal.open(f"{postgres_url}&failover={failover}", events=Event, **options))
+            return stack.enter_context(
+                journal.open(f"{postgres_url}&failover={failover}", create=True, events=Event, **options)
+            )
 
         yield open_one
 
