@@ -44,6 +44,7 @@ class Trace(msgspec.Struct):
         stops: The key and reason of each effect at which `recover` stopped, unless a later call continued past it.
         failed_events: The stream and ID of each event at which `recover` stopped because a command failed, unless a
             later call continued past it.
+        waiting_events: The same for the events that weren't ready.
         exit_error: The traceback, if the scenario called `sys.exit` with an error.
     """
 
@@ -54,6 +55,7 @@ class Trace(msgspec.Struct):
     unresolved: list[tuple[StoredKey, str]] = []
     stops: list[tuple[StoredKey, str]] = []
     failed_events: list[tuple[str, str]] = []
+    waiting_events: list[tuple[str, str]] = []
     exit_error: str = ""
 
 
@@ -77,6 +79,7 @@ class CrashInjector:
         self._active_runs = 0
         self._stops: dict[StoredKey, tuple[int, str]] = {}
         self._failed_events: dict[tuple[str, str], int] = {}
+        self._waiting_events: dict[tuple[str, str], int] = {}
 
     def start(self) -> None:
         """Start counting the crash points that this process passes. Forked children are not traced."""
@@ -95,7 +98,11 @@ class CrashInjector:
         """Return a `Trace` of what the service under test has done so far."""
         stops = [(key, reason) for key, (_, reason) in self._stops.items()]
         return msgspec.structs.replace(
-            self._trace, stops=stops, failed_events=list(self._failed_events), exit_error=exit_error
+            self._trace,
+            stops=stops,
+            failed_events=list(self._failed_events),
+            waiting_events=list(self._waiting_events),
+            exit_error=exit_error,
         )
 
     def _on_step(self, when: str, request: object) -> None:
@@ -121,10 +128,13 @@ class CrashInjector:
             self._stops[fields["key"]] = (fields["position"], fields["reason"])
         elif event == "recovery_stopped" and fields["reason"] == "failed":
             self._failed_events[fields["stream"], fields["op_id"]] = fields["position"]
+        elif event == "recovery_stopped" and fields["reason"] == "waiting":
+            self._waiting_events[fields["stream"], fields["op_id"]] = fields["position"]
 
     def _forget_passed_stops(self, fields: dict[str, Any]) -> None:
         cursor = fields["cursor"]
         self._failed_events = {event: position for event, position in self._failed_events.items() if position > cursor}
+        self._waiting_events = {event: at for event, at in self._waiting_events.items() if at > cursor}
         if fields["failed_permanently"]:
             self._stops = {key: stop for key, stop in self._stops.items() if stop[0] > cursor}
 
