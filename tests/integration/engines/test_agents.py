@@ -226,6 +226,7 @@ def test_release_with_other_keys_does_not_repeat_a_finished_turn(j: journal.Jour
     "arguments", [["-c", LANGGRAPH_SERVICE], ["with_pydantic_ai.py"]], ids=["langgraph", "pydantic-ai"]
 )
 def test_agent_refunds_once_after_a_kill(arguments: list[str]) -> None:
+    journal.open("support.journal", create=True).close()
     die_after_first_delivery("tools.py")
     command = [sys.executable, *arguments]
 

@@ -220,7 +220,9 @@ def test_consumers_divided_by_hash_lose_events_when_their_number_changes(j: jour
 
     def share(index: int, count: int, event: journal.Committed) -> Iterator[journal.Intent]:
         if int(event.stream) % count == index:
-            yield journal.Intent(event.effect_key("mail"), partial(mailer.deliver, event.stream), idempotent=False)
+            send = partial(mailer.deliver, event.stream)
+            # The request lets a consumer reuse the mails that another one has sent.
+            yield journal.Intent(event.effect_key("mail"), send, idempotent=False, request=event.stream)
 
     for stream in "012345":
         j.append(stream, "paid", op_id="paid")
