@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from journal._format.records import OperationRecord, ReplicaRecord
 from journal._log.hooks import Hooks, StreamState, as_hook
+from journal._log.new_operation import Appended, NewOperation
 from journal._log.snapshots import StaleStateError, StateLoader, catch_up_all
 from journal._log.streams import Epoch, sequence_of
 from journal._primitives.requests import Steps
@@ -41,6 +42,7 @@ class CheckedWrite(msgspec.Struct):
     """Events to commit if the guards hold, each stream's sequence is as expected, and the hooks accept them.
 
     Attributes:
+        new: The events from which the records in `operations` were made.
         epochs: The epoch that the guards assume for each stream of `operations`. It must have no other stream, because
             the state of each one is saved and cached at a position within this write.
         expected: The sequences that some streams must have. These need not be streams of `operations`.
@@ -51,6 +53,7 @@ class CheckedWrite(msgspec.Struct):
 
     hooks: Hooks
     guards: dict[bytes, int]
+    new: list[NewOperation]
     operations: list[OperationRecord]
     epochs: dict[str, Epoch]
     expected: Mapping[str, int]
@@ -127,7 +130,7 @@ class CheckedWrite(msgspec.Struct):
         # Guard the position as well as the sequence. After a reset or a failover, other writers can bring the
         # stream back to the same sequence with different events, and we would append on top of the wrong state.
         unchanged = {STREAMS + stream.encode(): state.position for stream, state in assumed.items()}
-        write = Write(required | unchanged, self.operations, snapshots, answer=states)
+        write = Write(required | unchanged, self.operations, snapshots, answer=Appended(self.new, states))
         return extended(tagged(write, self.tagging), extra)
 
     def _decide(self, extra: Write | None, reader: Reader, cache: DecisionCache) -> Write:
@@ -142,7 +145,7 @@ class CheckedWrite(msgspec.Struct):
         for stream in self._loaders:
             states[stream] = self._current_state(reader, cache, stream, sequences[stream])
         snapshots = self._apply(reader, cache, states, extra)
-        write = Write(self.guards, [*binding, *self.operations], snapshots, answer=states)
+        write = Write(self.guards, [*binding, *self.operations], snapshots, answer=Appended(self.new, states))
         return extended(tagged(write, self.tagging), extra)
 
     def _read_sequences(self, reader: Reader) -> dict[str, int] | None:
@@ -199,7 +202,7 @@ class CheckedWrite(msgspec.Struct):
     def _finish(self, receipt: Receipt) -> Receipt:
         """Cache the new states at their final positions, and return a receipt that leaves out a replica's binding."""
         last = receipt.position + len(receipt.write.records) - 1
-        for stream, state in receipt.write.answer.items():
+        for stream, state in receipt.write.answer.states.items():
             self.hooks.states.put(stream, replace(state, position=last + state.position), self._generation)
         if isinstance(receipt.write.records[0], ReplicaRecord):
             return replace(receipt, position=receipt.position + 1)
