@@ -5,20 +5,29 @@ As commands, they do nothing when they are retried, and they are listed among th
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping
 from datetime import datetime, timedelta
 from functools import partial
-from typing import Any
+from typing import Any, Final
 from uuid import UUID
 
-from journal._codec.keys import check_name
+from journal._codec.keys import check_name, encode_key
 from journal._commands.execution import Transaction, new_call
+from journal._effects.steps import step_row_keys
+from journal._format.records import COMMAND_KEY_PART
 from journal._log.hooks import Hooks
 from journal._log.streams import read_epoch
 from journal._primitives.requests import Context, Read, Steps
 from journal._primitives.validation import check_stream
+from journal._storage import Reader
 from journal._timers import setting
-from journal.errors import IdentityConflictError
+from journal.errors import CorruptRecordError, IdentityConflictError
+
+_DERIVED_ID: Final = re.compile(
+    r"[0-9a-f]{32}#timer(?:[0-9]+|/.+)|.*[^#]#timer@[0-9]{4}-[0-9]{2}-[0-9]{2}(?:T[0-9:]{8}\+00:00)?", re.DOTALL
+)
+"""Matches the IDs that `tx.schedule` and `cron` give their events. In a command's own events, each `#` is doubled."""
 
 
 def schedule(
@@ -96,4 +105,29 @@ def _check_names(stream: str, name: str | None, op_id: str | UUID) -> tuple[str,
 def _key_for(action: str, stream: str, op_id: str) -> Steps[str]:
     """Return a command's key. As with the ID of an event, the `op_id` belongs to one stream, until that is reset."""
     epoch = yield from Read(partial(read_epoch, stream=stream))
-    return f"journal.{action}/{len(stream)}:{stream}/{epoch.number}/{op_id}"
+    return _key_in_epoch(action, stream, epoch.number, op_id)
+
+
+def _key_in_epoch(action: str, stream: str, epoch: int, op_id: str) -> str:
+    return f"journal.{action}/{len(stream)}:{stream}/{epoch}/{op_id}"
+
+
+def find_timer_events(reader: Reader, events: Mapping[int, tuple[str, int, str]]) -> set[int]:
+    """Return the positions of the events that timers have appended, given each one's stream, epoch and `op_id`.
+
+    A stored event has no such mark, so this goes by its ID: either the journal has derived it for a timer, or a call of
+    `Journal.schedule` has chosen it. An application can reuse such an ID, so only show the result, and never act on it.
+    """
+    found = {position for position, (_, _, op_id) in events.items() if _DERIVED_ID.fullmatch(op_id)}
+    positions_by_key = {}
+    for position in events.keys() - found:
+        stream, epoch, op_id = events[position]
+        if len(op_id.encode()) > setting.NAME_BYTES_MAX:  # `schedule` refuses such an ID, which may not fit in a key.
+            continue
+        step_key = encode_key((COMMAND_KEY_PART, _key_in_epoch("schedule", stream, epoch, op_id)))
+        positions_by_key |= dict.fromkeys(step_row_keys(step_key), position)
+    try:
+        rows = reader.get(list(positions_by_key)) if positions_by_key else []
+    except CorruptRecordError:  # A damaged step must not hide the events. `verify` reports it.
+        return found
+    return found | {position for position, row in zip(positions_by_key.values(), rows, strict=True) if row}

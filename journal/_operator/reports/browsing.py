@@ -11,9 +11,11 @@ from operator import attrgetter
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from journal import _storage
 from journal._codec.keys import encode_key
+from journal._commands.timers import find_timer_events
 from journal._effects.ledger import State, idempotency_key, read_state, record_of
 from journal._effects.reading import checked_record, effect_pages, read_late_events, state_pages
 from journal._format.records import OperationRecord, StoredEffectEvent
@@ -51,6 +53,7 @@ class BrowsedEvent(msgspec.Struct, frozen=True):
     has_more_effects: bool = False
     may_miss_effects: bool = False
     commands: list[EventCommand] = []
+    is_from_timer: bool = False
 
     @property
     def work(self) -> list[EffectRecord | EventCommand]:
@@ -96,6 +99,13 @@ def events_with_id(reader: Reader, op_id: str, streams_max: int | None = None) -
         yield from ((name, row.position) for name, row in found if row)
 
 
+def timer_positions(reader: Reader, rows: list[Row]) -> set[int]:
+    """Return the positions of those of some rows that are the events of timers. This takes one read at most."""
+    events = {row.position: row.record for row in rows if isinstance(row.record, OperationRecord)}
+    identities = {position: (each.stream, each.epoch, each.op_id) for position, each in events.items()}
+    return find_timer_events(reader, identities)
+
+
 def search_references(store: _storage.Store, text: str) -> Iterator[tuple[list[State], list[EffectRecord]]]:
     """Yield each page of effects, and those in it that have `text` as their idempotency key or as words of a result.
 
@@ -131,10 +141,12 @@ def _start_of(item: EffectRecord | EventCommand) -> tuple[datetime, int]:
 def _events(reader: Reader, rows: list[Row], hidden: int, effects_max: int) -> list[BrowsedEvent]:
     shown = [row for row in rows if row.position > hidden]
     keys, complete_from = _find_effect_keys(reader, sorted(row.position for row in shown))
-    return [
-        _event(reader, row, keys[row.position], effects_max, may_miss_effects=row.position < complete_from)
-        for row in shown
-    ]
+    from_timers = timer_positions(reader, shown)
+    events = []
+    for row in shown:
+        event = _event(reader, row, keys[row.position], effects_max, may_miss_effects=row.position < complete_from)
+        events.append(replace(event, is_from_timer=row.position in from_timers))
+    return events
 
 
 def _find_effect_keys(reader: Reader, positions: list[int]) -> tuple[dict[int, list[bytes]], int]:

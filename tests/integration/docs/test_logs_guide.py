@@ -4,7 +4,8 @@ import json
 import runpy
 import subprocess
 from collections.abc import Iterator
-from datetime import datetime
+from dataclasses import dataclass
+from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -12,7 +13,7 @@ import pytest
 import structlog
 
 import journal
-from journal.testing import FakeProvider
+from journal.testing import FakeProvider, ManualClock, pass_time
 from tests.integration.docs.pages import ROOT, read_blocks, write_files
 from tests.support import programs
 from tests.support.cli import run
@@ -71,6 +72,43 @@ def test_values_that_msgspec_cannot_encode_do_not_lose_a_line(log: Any) -> None:
         j.effect("mail", run=send)
 
     assert "no such file" in logged_lines()[-1]["error"]
+    assert run("audit", "logs", "shop.journal", LOG, "--complete").exit_code == 0
+
+
+@dataclass
+class Placed:
+    pass
+
+
+@dataclass
+class Cancelled:
+    pass
+
+
+def place_order(tx: journal.Transaction, order: str) -> None:
+    tx.append(order, Placed())
+    tx.schedule(order, Cancelled(), name="expiry", after=timedelta(minutes=15))
+
+
+def cancel_order(tx: journal.Transaction, order: str) -> None:
+    tx.append(order, Cancelled())
+    tx.cancel_timers(order)
+
+
+def test_logs_alone_tell_who_cancelled_an_order_and_which_orders_expired(log: object) -> None:
+    clock = ManualClock()
+    with journal.open("shop.journal", create=True, events=Placed | Cancelled, clock=clock, logger=log) as j:
+        for order, customer in ("order-1", "ann"), ("order-2", "bob"), ("order-3", "eve"):
+            j.execute(place_order, order, key=f"place-{order}", actor=customer)
+        j.execute(cancel_order, "order-1", key="cancel-1", actor="ann")
+        j.execute(cancel_order, "order-3", key="cancel-3", actor="support")
+        pass_time(j, clock, timedelta(hours=1))
+    changes = runpy.run_path("changes.py")["changes"]
+
+    with LOG.open(encoding="utf-8") as lines:
+        found = list(changes(lines, "Cancelled"))
+
+    assert found == ["order-1: ann in cancel_order", "order-3: support in cancel_order", "order-2: a timer"]
     assert run("audit", "logs", "shop.journal", LOG, "--complete").exit_code == 0
 
 
