@@ -119,7 +119,7 @@ def find_timer_events(reader: Reader, events: Mapping[int, tuple[str, int, str]]
     `Journal.schedule` has chosen it. An application can reuse such an ID, so only show the result, and never act on it.
     """
     found = {position for position, (_, _, op_id) in events.items() if _DERIVED_ID.fullmatch(op_id)}
-    positions_by_key = {}
+    positions_by_key: dict[bytes, int] = {}
     for position in events.keys() - found:
         stream, epoch, op_id = events[position]
         if len(op_id.encode()) > setting.NAME_BYTES_MAX:  # `schedule` refuses such an ID, which may not fit in a key.
