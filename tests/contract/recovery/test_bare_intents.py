@@ -27,7 +27,7 @@ def recover(j: Journal, run: Callable[[], Any], key: Any = "charge", declares: A
 
 
 def reason_of(settled: Settled) -> str | None:
-    return settled.stopped and settled.stopped.reason
+    return settled.stopped.reason if settled.stopped else None
 
 
 def printed_call(settled: Settled) -> str:

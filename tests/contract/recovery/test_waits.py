@@ -27,6 +27,10 @@ def retry_after(seconds: float) -> RetryAfter:
     return error
 
 
+def throttled_command(_: object) -> None:
+    raise retry_after(0.001)
+
+
 class Cloud:
     """Each tenant is a stream. Its operation runs for as long as the tenant is in `running`."""
 
@@ -77,7 +81,7 @@ def cloud(open_journal: Callable[..., Journal]) -> Cloud:
 
 
 def reason_of(settled: Settled) -> str | None:
-    return settled.stopped and settled.stopped.reason
+    return settled.stopped.reason if settled.stopped else None
 
 
 @pytest.mark.parametrize("cursor", ["tenants", 0])
@@ -190,20 +194,22 @@ def test_resent_event_may_wait(cloud: Cloud, concurrency: int) -> None:
 def test_anything_but_a_wait_raises_the_alarm(cloud: Cloud, cause: str, concurrency: int) -> None:
     throttled = raising(retry_after(0.001))
 
-    def command(_: object) -> None:
-        throttled()
-
     def steps(_: Committed) -> Iterator[Intent | Execute]:
         if cause == "failing poll":  # A missed deadline is such an exception too.
             raise TimeoutError
         if cause == "run_effect":
             cloud.j.run_effect("quota", throttled, idempotent="forever")
-        yield Execute(command) if cause == "command" else Intent("mail", str, give_up_if=throttled)
+        yield (
+            Execute(throttled_command, name="upgrade")
+            if cause == "command"
+            else Intent("mail", str, give_up_if=throttled)
+        )
 
     cloud.sign_up("ann")
     with cloud.consumer(steps, concurrency=concurrency):
         wait_until(lambda: "consumer_stuck" in cloud.alarms())
         assert cloud.j.admin.status().needs_operator
+    assert isinstance(cloud.errors[0], TimeoutError if cause == "failing poll" else RetryAfter)
 
 
 def test_throttled_projection_raises_the_alarm(cloud: Cloud) -> None:

@@ -114,7 +114,12 @@ def read_pages(path: Path) -> str:
 @pytest.mark.parametrize("is_async", [False, True], ids=["sync", "async"])
 @pytest.mark.parametrize(
     "action, kept",
-    [("quote the URL", "404 Not Found"), ("echo the path", "illegal status"), (307, "Redirect"), (None, "nothing was sent")],
+    [
+        ("quote the URL", "404 Not Found"),
+        ("echo the path", "illegal status"),
+        (307, "Redirect"),
+        (None, "nothing was sent"),
+    ],
 )
 def test_secret_url_appears_in_no_output(
     tmp_path: Path, server: Server, caplog: pytest.LogCaptureFixture, is_async: bool, action: Any, kept: str
