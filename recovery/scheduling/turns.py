@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
 from typing import Generic, Literal
 
 import msgspec
 
 from recovery.scheduling.groups import OrderingGroup
+from recovery.scheduling.shares import Risk
 from recovery.scheduling.window import T
 
 
@@ -16,6 +18,8 @@ class Turn(msgspec.Struct, Generic[T], eq=False):
     Attributes:
         waited_for: The provider from whose queue the event was taken, if any.
         open_circuits: The providers at which it must not begin an effect.
+        near_limit: Those of them that it would have to avoid even if they answered, because of their in-doubt limit.
+        risk: The share of the workers to which it belongs, if it may hang.
         has_new_event: Whether its group has got another event during this turn.
         work: The data that was added with it, or `None` if it must be read again.
         is_outdated: Whether an operator acted on the event during this turn. The attempt may already have been past the
@@ -28,7 +32,9 @@ class Turn(msgspec.Struct, Generic[T], eq=False):
     kind: Literal["new", "probe", "retry", "unordered"]
     started_at: float
     waited_for: str | None = None
-    open_circuits: frozenset[str] = frozenset()
+    open_circuits: Container[str | None] = ()
+    near_limit: Container[str] = ()
+    risk: Risk | None = None
     has_new_event: bool = False
     work: T | None = None
     is_outdated: bool = False

@@ -125,15 +125,12 @@ def test_probes_go_to_the_newest_arrival_and_every_fourth_to_the_oldest() -> Non
     assert sorted(probes) == ["newest", "newest", "newest", "oldest"]
 
 
-def test_each_settled_event_allows_one_more_attempt_with_up_to_half_of_the_workers() -> None:
+def test_any_answer_allows_more_attempts_with_up_to_half_of_the_workers() -> None:
     consumer = after_an_outage(8, waiting=20)
-    hanging = []
-    for _ in range(6):
-        consumer.serve("mail")
-        consumer.start()
-        hanging.append(len(consumer.running))
 
-    assert hanging == [1, 2, 3, 4, 4, 4]
+    consumer.serve("mail")
+
+    assert len(consumer.start()) == 4
 
 
 def test_trials_and_retries_that_hang_leave_half_of_the_workers_together() -> None:
@@ -150,27 +147,88 @@ def test_trials_and_retries_that_hang_leave_half_of_the_workers_together() -> No
     assert len(consumer.running) == 4
 
 
-def test_hanging_retries_do_not_keep_a_circuit_from_being_probed() -> None:
-    consumer = after_an_outage(2, waiting=0)
-    consumer.now += HOUR
-    assert consumer.start() == [1]
-
-    position = consumer.add("bank")
-
-    assert consumer.start() == [position]
-
-
-def test_hanging_probe_does_not_keep_every_retry_from_starting() -> None:
+def test_retries_and_probes_of_an_open_circuit_take_turns() -> None:
     consumer = after_an_outage(2, waiting=1)
-    consumer.sleep()
-    assert len(consumer.start()) == 1
-
     consumer.now += HOUR
+    kinds = set()
+    for _ in range(2):
+        (position,) = consumer.start()
+        kinds.add(consumer.running[position].kind)
+        consumer.fail(position)
 
-    assert consumer.start() == [1]
+    assert kinds == {"probe", "retry"}
 
 
-def test_failed_trials_do_not_open_the_breaker_of_the_whole_consumer() -> None:
+def test_provider_that_has_recovered_retries_at_its_own_pace_beside_hanging_trials() -> None:
+    consumer = after_an_outage(8, waiting=0)
+    consumer.add("mail", count=3)
+    failed = consumer.start()
+    consumer.fail(*failed)
+    consumer.now += HOUR
+    consumer.scheduler.note_answers(["mail"])
+
+    for position in failed:
+        consumer.start()
+        consumer.succeed(position)
+
+    assert not consumer.events.keys() & set(failed)
+
+
+def test_many_dead_providers_leave_half_of_the_workers() -> None:
+    consumer = Consumer(8)
+    for number in range(20):
+        consumer.add(f"bank {number}", count=2)
+        consumer.fail(*consumer.start())
+    for number in range(20):
+        consumer.add(f"bank {number}", count=3)
+    consumer.now += HOUR
+    assert len(consumer.start()) == 4
+
+    consumer.add("mail", count=4)
+
+    assert len(consumer.start()) == 4
+
+
+def test_provider_that_answers_some_events_and_hangs_for_others_leaves_a_quarter_of_the_workers() -> None:
+    consumer = Consumer(8)
+    for _ in range(8):
+        consumer.add("bank")
+        consumer.fail(*consumer.start())
+        consumer.serve("bank")
+    consumer.add("bank", count=20)
+    assert len(consumer.start()) == 6
+
+    consumer.add("mail", count=2)
+
+    assert len(consumer.start()) == 2
+
+
+def test_dead_providers_leave_room_under_the_limit_for_all_providers() -> None:
+    consumer = Consumer(8)
+    for _ in range(20):
+        for number in range(10):
+            consumer.add(f"bank {number}")
+            while started := consumer.start():
+                consumer.fail(*started, is_in_doubt=True)
+        consumer.serve("mail")
+
+    assert not consumer.scheduler.summary().is_at_limit
+
+
+def test_circuit_ends_with_its_last_event() -> None:
+    consumer = Consumer(2)
+    consumer.add("bank", count=2)
+    consumer.fail(*consumer.start())
+    assert consumer.scheduler.take_circuit_changes() == [("bank", True)]
+
+    for position in (1, 2):
+        consumer.scheduler.set_backoff(position, None)
+
+    assert consumer.scheduler.take_circuit_changes() == [("bank", False)]
+    assert not consumer.scheduler.has_circuits
+
+
+def test_failures_at_a_named_provider_do_not_open_the_breaker_of_the_whole_consumer() -> None:
     consumer = after_an_outage(2, waiting=5)
     consumer.serve("mail")
     for _ in range(4):
@@ -223,8 +281,8 @@ def with_doubts(concurrency: int, provider: str | None, count: int) -> Consumer:
 
 
 def test_retry_in_doubt_does_not_take_a_second_place_under_the_limit() -> None:
-    consumer = with_doubts(2, "bank", 3)
-    consumer.now += HOUR
+    consumer = with_doubts(4, "bank", 7)
+    consumer.scheduler.set_backoff(1, Backoff(consumer.now, 1, is_in_doubt=True, provider="bank"))
     assert consumer.start() == [1]
 
     live = consumer.add("bank")
@@ -237,11 +295,9 @@ def test_waiting_event_does_not_start_at_the_limit_of_the_whole_consumer() -> No
     consumer.add("bank", count=4)
     while started := consumer.start():
         consumer.fail(*started)
-    consumer.serve("other")
-    consumer.fail(*consumer.start())
-    consumer.add("bank")
     consumer.add(None)
     consumer.fail(*consumer.start(), is_in_doubt=True)
+    assert consumer.scheduler.summary().open_circuits[0].waiting
 
     consumer.now += 100
 
@@ -262,7 +318,7 @@ def test_retries_that_get_as_far_as_another_provider_open_its_circuit() -> None:
 
     turn = consumer.scheduler.take(consumer.now)
     assert turn is not None
-    assert turn.open_circuits == {"bank"}
+    assert ("bank" in turn.open_circuits, "mail" in turn.open_circuits) == (True, False)
 
 
 def test_throttled_retry_ends_the_attempts_that_other_traffic_allows() -> None:
@@ -277,6 +333,8 @@ def test_throttled_retry_ends_the_attempts_that_other_traffic_allows() -> None:
 
 def test_answer_before_a_wait_closes_the_breaker_of_the_whole_consumer() -> None:
     consumer = after_an_outage(2, waiting=0)
+    consumer.add(None, count=2)
+    consumer.fail(*consumer.start())
     position = consumer.add("mail", "bank")
     assert (consumer.scheduler.summary().is_breaker_open, consumer.start()) == (True, [position])
 
@@ -331,8 +389,9 @@ def test_waiting_event_does_not_overtake_an_earlier_one_without_a_key() -> None:
     consumer = after_an_outage(2, waiting=0)
     resent = consumer.add("mail")
     consumer.succeed(*consumer.start())
-    consumer.add("bank")
-    consumer.fail(*consumer.start())  # The success has allowed this attempt.
+    for _ in range(3):  # The success has allowed these attempts.
+        consumer.add("bank")
+        consumer.fail(*consumer.start())
     waiting = consumer.add("bank")
     assert consumer.start() == []
     consumer.events[resent] = Event(UNORDERED, ["mail"])
@@ -347,20 +406,22 @@ def test_waiting_event_does_not_overtake_an_earlier_one_without_a_key() -> None:
 def test_providers_take_turns() -> None:
     consumer = Consumer(2)
     for provider in ("bank", "mail"):
-        consumer.add(provider, count=3)
+        consumer.add(provider, count=8)
         while started := consumer.start():
             consumer.fail(*started)
-        consumer.serve("other")
-    banks = range(consumer.scheduler.last_added + 1, consumer.add("bank", count=5) + 1)
-    consumer.add("mail", count=5)
-    consumer.fail(*consumer.start())
-    consumer.fail(*consumer.start())
     consumer.scheduler.note_answers(["bank", "mail"])
 
-    assert [position in banks for position in consumer.start()] in ([True, False], [False, True])
+    providers = []
+    for _ in range(4):
+        consumer.start()
+        position = next(iter(consumer.running))
+        providers += consumer.events[position].steps
+        consumer.succeed(position)
+
+    assert set(providers[:2]) == set(providers[2:]) == {"bank", "mail"}
 
 
-def test_summary_names_the_ten_providers_with_the_oldest_waiting_events() -> None:
+def test_summary_names_the_ten_providers_whose_circuits_opened_first() -> None:
     consumer = Consumer(2)
     names = [f"bank {number}" for number in range(12)]
     for name in names:
@@ -369,9 +430,9 @@ def test_summary_names_the_ten_providers_with_the_oldest_waiting_events() -> Non
         while started := consumer.start():
             consumer.fail(*started, retry_after=HOUR)
 
-    assert [(each.provider, each.waiting) for each in consumer.scheduler.summary().open_circuits] == [
-        (name, 1) for name in names[:10]
-    ]
+    summary = consumer.scheduler.summary()
+    counts = [(each.provider, each.waiting, each.failed) for each in summary.open_circuits]
+    assert (counts, summary.open_circuits_total) == ([(name, 1, 3) for name in names[:10]], 12)
 
 
 PROVIDERS = ["bank", "bank", "bank", "mail", "sms", "ship", "tax", None]
