@@ -1,9 +1,10 @@
 """Plant every mechanical mistake in a listing, and print those that the page's own test doesn't notice.
 
-Run `python -m tests.integration.docs.mutants`. A mutant deletes a statement, drops an option, negates a condition or
-swaps a step's name.
+Run `python -m tests.integration.docs.mutants`, optionally with one page, such as `docs/guides/service.md`. A mutant
+deletes a statement, drops an option, negates a condition or swaps a step's name.
 """
 
+import argparse
 import ast
 import contextlib
 import subprocess
@@ -82,7 +83,12 @@ def passes(test: str) -> bool:
 
 
 def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("page", nargs="?", choices=[listing.page for listing in LISTINGS])
+    page = parser.parse_args().page
     for listing in LISTINGS:
+        if page not in (None, listing.page):
+            continue
         with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):
             write_files(ROOT / listing.page)
             if not passes(listing.test):

@@ -41,17 +41,13 @@ def failure_of_the_guides_test(verdict: str, surprises: int = 1) -> str:
 
 def release_in_the_handler(key: str) -> None:
     """Let the handler of the review release the slot, although the undo does that too."""
-    request = 'run=partial(post, p.agency, "/review", advert=ad),'
-    handler = f"""on_permanent_failure=lambda _: [
-        Intent(
-            {key},
-            run=partial(post, p.board, "/release", id="reserve"),
-            provider="board",
-            reconcile=partial(find, p.board),
-        ),
-        then(ad, CalledOff("declined")),
-    ],"""
-    edit("process.py", request, request + handler)
+    release = f"""Intent(
+        {key},
+        run=partial(post, p.board, "/release", id="reserve"),
+        provider="board",
+        reconcile=partial(find, p.board),
+    )"""
+    edit("process.py", "[then(ad, fallback)]", f'[{release}] * (name == "review") + [then(ad, fallback)]')
 
 
 def test_handler_that_undoes_releases_twice() -> None:
@@ -86,7 +82,7 @@ def test_key_without_the_stream_keeps_the_second_adverts_slot(monkeypatch: pytes
 
 
 def test_step_starts_after_the_advert_was_called_off_without_give_up_if() -> None:
-    edit("process.py", "        give_up_if=is_called_off,  # asked before each attempt\n", "")
+    edit("process.py", "give_up_if=is_called_off,  # asked before each attempt", "")
 
     report = failure_of_the_guides_test("quick")
 
@@ -95,7 +91,7 @@ def test_step_starts_after_the_advert_was_called_off_without_give_up_if() -> Non
 
 
 def test_declined_advert_is_stuck_without_permanent() -> None:
-    edit("process.py", "        permanent=Declined,\n", "")
+    edit("process.py", "permanent=Declined,", "")
 
     report = failure_of_the_guides_test("quick")
 
@@ -103,14 +99,29 @@ def test_declined_advert_is_stuck_without_permanent() -> None:
     assert "is declined" in report
 
 
-def test_undo_is_stuck_if_it_asks_about_a_step_that_never_ran() -> None:
-    edit("process.py", " if slot else None", "")
+@pytest.mark.parametrize(
+    "right, wrong, error",
+    [
+        ('done["charge"]', 'done["chrage"]', "KeyError: 'chrage'"),
+        ('"review", "charge"}', '"review", "chrage"}', "KeyError: 'charge'"),
+        ('"translate",\n', '"translat",\n', "LookupError: this release can't undo the steps {'translat'}"),
+    ],
+    ids=["in the undo", "in STEPS", "in the step"],
+)
+def test_misspelled_step_stops_the_undo(right: str, wrong: str, error: str) -> None:
+    edit("process.py", right, wrong)
+
+    assert f"a consumer is stuck: {error}" in failure_of_the_guides_test("spam")
+
+
+def test_undo_is_stuck_if_it_wants_the_result_of_a_step_without_a_record() -> None:
+    edit("process.py", "if j.get_effect(key):", "if True:")
 
     assert "a consumer is stuck: EffectUnresolvedError" in failure_of_the_guides_test("quick")
 
 
 def test_undo_keeps_the_payment_if_it_only_asks_about_it_after_a_translation() -> None:
-    edit("process.py", "if was_approved else None", "if was_approved and translation else None")
+    edit("process.py", 'done["charge"]', 'done["translate"] and done["charge"]')
 
     report = failure_of_the_guides_test("quick", surprises=2)
 

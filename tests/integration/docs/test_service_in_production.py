@@ -124,7 +124,7 @@ class Service(contextlib.ExitStack):
         return last.effect_key("mail")
 
     def phase(self, action: str, number: int) -> str | None:
-        key = self.mail_key(number) if action == "mail" else (action, f"advert-{number}")
+        key = self.mail_key(number) if action == "mail" else (f"advert-{number}", "step", action)
         record = self.j.get_effect(key)
         return None if record is None else record.phase
 
