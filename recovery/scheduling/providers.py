@@ -70,6 +70,10 @@ class _Circuit:
         self.counted: set[int] = set()
         self._takes_oldest = itertools.cycle(_TAKES_OLDEST)
 
+    def probe_at(self) -> float:
+        """Return when the next probe of this provider may start."""
+        return self.breaker.probe_at()
+
     def choose_head(self, *, is_probe: bool) -> int:
         """Return the waiting head that gets the next turn."""
         if next(self._takes_oldest):
@@ -156,8 +160,8 @@ class Providers:
         for provider in self._rota.candidates(now, is_open=is_open):
             circuit = self.circuits[provider]
             is_probe = only_probes or not circuit.breaker.allows(circuit.running)
-            if is_probe and now < circuit.breaker.probe_at():
-                self._rota.sleep(provider, circuit.breaker.probe_at())
+            if is_probe and now < circuit.probe_at():
+                self._rota.sleep(provider, circuit.probe_at())
             elif not self._may_add_doubt(provider) or (provider in self._retries.crowded and not may_expose):
                 self._rota.sleep(provider, math.inf)
                 self._without_room[provider] = None

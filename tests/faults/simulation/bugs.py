@@ -148,10 +148,12 @@ def _without_deferred_rows(real: Any, saver: Saver) -> Any:
 def _raise_the_limit(real: Any, scheduler: Scheduler[Any], *arguments: Any) -> None:
     real(scheduler, *arguments)
     scheduler._doubts_max += 1
+    scheduler._room_for_doubts += 1
 
 
-def _exempt_every_retry(real: Any, providers: Providers, turn: Turn[Any]) -> Any:
-    return frozenset() if turn.kind == "retry" else real(providers, turn)
+def _exempt_every_retry(real: Any, providers: Providers, turn: Turn[Any], **options: Any) -> None:
+    if turn.kind != "retry":
+        real(providers, turn, **options)
 
 
 _MIXED: Final[dict[str, Any]] = {"scenario": "mixed"}
@@ -178,13 +180,13 @@ CONSUMER_BUGS: Final = {
         Providers, "_may_add_doubt", lambda *_: True, "beyond its provider's limit", _NAMED_OUTAGE
     ),
     "retry is exempt at every provider": Bug(
-        Providers, "open_circuits", _exempt_every_retry, "beyond its provider's limit", _NAMED_OUTAGE
+        Providers, "restrict", _exempt_every_retry, "beyond its provider's limit", _NAMED_OUTAGE
     ),
     "timeout is no doubt": Bug(attempts, "_is_in_doubt", lambda *_: False, "does not count", _OUTAGE),
     "throttle counts for the limit": Bug(attempts, "_is_in_doubt", lambda *_: True, "throttle counts", _OUTAGE),
     "throttle hides a timeout": Bug(outcomes, "_reason_for_doubt", lambda *_: ledger.THROTTLED, "hides", _OUTAGE),
     "throttle is never a proof": Bug(outcomes, "_can_afford_doubt", lambda *_: True, "not taken as a proof", _OUTAGE),
-    "failed event is never retried": Bug(Scheduler, "_choose_retry", lambda *_: None, "never ran", _BLOCKED),
+    "failed event is never retried": Bug(Scheduler, "_choose_retry", lambda *_, **__: None, "never ran", _BLOCKED),
     "cursor passes a stop": Bug(EffectConsumer, "_advance", _skip_stop, "saved cursor is past an unsettled"),
     "checkpoint is ignored": Bug(
         ReadModelConsumer,
