@@ -195,6 +195,7 @@ def test_adverts_are_published_or_undone_once_despite_kills_and_an_outage(
 
         check_adverts(service)
         check_mails_are_sent_once_or_uncertain(service)
+        check_actors(service)
     assert len(service.providers.killed) == 4
     assert service.providers.found >= {"reserve", "release"}
     assert service.providers.repeated >= {"charge", "refund"}
@@ -386,6 +387,12 @@ def check_adverts(service: Service) -> None:
         assert plan.done == plan.actions.split(), plan
         assert service.ending(number) == plan.ending, plan
         assert set(plan.faults) <= {"mail"}, "a planned fault hasn't happened"  # A kill can lose any mail.
+
+
+def check_actors(service: Service) -> None:
+    events = [event for number in service.providers.plans for event in service.j.read(f"advert-{number}")]
+    actors = {(getattr(event.data, "reason", type(event.data).__name__), event.actor) for event in events}
+    assert actors >= {("Submitted", "advertiser"), ("withdrawn", "advertiser"), ("Approved", "agency")}
 
 
 def check_mails_are_sent_once_or_uncertain(service: Service) -> None:

@@ -193,6 +193,12 @@ def test_steps_are_undone_after_their_events_were_compacted_and_forgotten(servic
     assert (service.status, service.fake.done) == ("undone", [*IN_REVIEW, "discard", "release"])
 
 
+def close_and_list_missing_keys(service: Service) -> list[object]:
+    service.j.close()
+    report = json.loads(cli.run("status", service.location, "--full", "--json").stdout)
+    return [json.loads(effect["key"]) for effect in report["not_redone"]]
+
+
 def test_steps_whose_records_were_lost_in_a_restore_are_undone(service: Service) -> None:
     """The advert is called off before the worker has had a chance to record the steps again."""
     service.j.store.backup("backup")
@@ -221,9 +227,22 @@ def test_charge_whose_approval_never_comes_back_is_listed_as_missing(service: Se
     service.work()
 
     assert service.fake.done == [*IN_REVIEW, "charge", "discard", "release"]
-    service.j.close()
-    report = json.loads(cli.run("status", service.location, "--full", "--json").stdout)
-    assert [json.loads(effect["key"]) for effect in report["not_redone"]] == [[AD, "step", "charge"]]
+    assert close_and_list_missing_keys(service) == [[AD, "step", "charge"]]
+
+
+def test_step_after_a_question_that_gives_up_after_a_restore_is_listed_as_missing(service: Service) -> None:
+    service.unreachable.add("/screen")
+    service.work()
+    service.j.store.backup("backup")
+    service.unreachable.clear()
+    service.work()
+    service.restore()
+    service.withdraw()
+
+    service.work()
+
+    assert (service.status, service.fake.done) == ("undone", [*IN_REVIEW, "discard", "release"])
+    assert close_and_list_missing_keys(service) == [[AD, "step", "review"]]
 
 
 def go_back_to_the_earlier_keys() -> None:
