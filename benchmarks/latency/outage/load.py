@@ -13,7 +13,7 @@ import journal
 from benchmarks.support.traffic import EFFECT_SECONDS, EVENTS_PER_SECOND, WORKERS, at_fixed_rate
 
 Failure = Literal["503", "refused", "hang"]
-Step = Literal["pay", "book"]
+Step = Literal["register", "pay", "book"]
 _CALLERS = 8
 _DRAIN_SECONDS_MAX = 600
 _POLL_SECONDS = 0.05
@@ -32,10 +32,11 @@ class Load(NamedTuple):
 
 
 class Case(NamedTuple):
-    """How the payment provider fails, and the steps of each saga."""
+    """How payments fail, the steps of each saga, and the number of payment providers over which they are spread."""
 
     failure: Failure
     steps: tuple[Step, ...]
+    payment_providers: int = 1
 
 
 class Result(NamedTuple):
@@ -49,18 +50,22 @@ class Result(NamedTuple):
 
 
 class Providers:
-    """A payment provider that is down until `is_repaired`, and an airline that always works."""
+    """Payment providers that can only register customers until `is_repaired`, and an airline that always works."""
 
-    def __init__(self, load: Load, failure: Failure) -> None:
+    def __init__(self, load: Load, case: Case) -> None:
         self.is_repaired = threading.Event()
         self.performed: list[tuple[Step, int]] = []
         self.started_at: dict[int, float] = {}
         self.unanswered: set[int] = set()
         self._load = load
-        self._failure = failure
+        self._case = case
+
+    def name(self, step: Step, number: int) -> str:
+        """Return the provider of a saga's step."""
+        return "airline" if step == "book" else f"payments-{number % self._case.payment_providers}"
 
     def perform(self, step: Step, number: int) -> None:
-        """Take a saga's payment or book its seat."""
+        """Register a saga's customer, take its payment or book its seat."""
         if step == "pay" and not self.is_repaired.is_set():
             self._fail(number)
         self.started_at.setdefault(number, time.perf_counter())
@@ -69,10 +74,10 @@ class Providers:
 
     def _fail(self, number: int) -> None:
         """Raise what `http.send` would. Only a refused connection proves that nothing has happened."""
-        if self._failure == "refused":
+        if self._case.failure == "refused":
             raise journal.NotPerformed("the provider refuses connections")
         self.unanswered.add(number)
-        if self._failure == "hang":
+        if self._case.failure == "hang":
             time.sleep(self._load.hang_seconds)
             raise TimeoutError("the provider does not answer")
         raise RuntimeError("503 Service Unavailable")
@@ -86,7 +91,7 @@ Service = Callable[[str, Load, Providers], AbstractContextManager[Start]]
 def run_case(library: str, service_name: str, location: str, load: Load, case: Case) -> Result:
     """Pile up the sagas, send new work for the airline, and then repair the payment provider."""
     service: Service = getattr(importlib.import_module(f"benchmarks.latency.outage.with_{library}"), service_name)
-    providers = Providers(load, case.failure)
+    providers = Providers(load, case)
     count = round(load.seconds * EVENTS_PER_SECOND)
     due_times = {}
     with service(location, load, providers) as start:

@@ -24,6 +24,10 @@ CASES = {
     "refused, second step": Case("refused", ("book", "pay")),
     "hang, first step": Case("hang", ("pay", "book")),
     "hang, second step": Case("hang", ("book", "pay")),
+    "refused, one call of two": Case("refused", ("register", "pay")),
+    "hang, one call of two": Case("hang", ("register", "pay")),
+    "503, 20 providers": Case("503", ("pay", "book"), payment_providers=20),
+    "hang, 20 providers": Case("hang", ("pay", "book"), payment_providers=20),
 }
 JOURNAL = "journal"
 SYSTEMS = {
@@ -65,7 +69,7 @@ def _print_results(options: measure.Options, load: Load, results: dict[tuple[str
         finished = f"{result.on_time} of {len(result.latencies_ms)}"
         rows.append([*names, finished, *map(two_digits, latencies), *counts, two_digits(result.drain_seconds)])
     measure.print_aligned(
-        f"One provider's outage: {load.sagas:,} sagas wait for payments on PostgreSQL, while {EVENTS_PER_SECOND} new"
+        f"An outage of payments: {load.sagas:,} sagas wait for payments on PostgreSQL, while {EVENTS_PER_SECOND} new"
         f" ones per second only need the airline. The journal has {load.workers} workers."
         "\nLatency in ms for the new sagas, from a scheduled start to the start of the effect. Lower is better."
         f"\nThe outage ends {load.quiet_seconds} s after the last of them, which caps the latency."
@@ -76,11 +80,11 @@ def _print_results(options: measure.Options, load: Load, results: dict[tuple[str
 
 
 def _print_targets(load: Load, results: dict[tuple[str, str], Result]) -> None:
-    doubts_max = 2 * load.workers
     rows = []
     for (case, system), result in results.items():
         if system != JOURNAL:
             continue
+        doubts_max = min(2 * CASES[case].payment_providers, 8) * load.workers
         verdicts = [
             measure.verdict("All", is_met=result.on_time == len(result.latencies_ms)),
             measure.verdict(f"Under {MEDIAN_MS_MAX}", is_met=median(result.latencies_ms) < MEDIAN_MS_MAX),

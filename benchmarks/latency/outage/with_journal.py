@@ -7,16 +7,16 @@ from functools import partial
 import journal
 from benchmarks.latency.outage.load import Load, Providers, Start, Step
 
-_PROVIDERS = {"pay": "payments", "book": "airline"}
 _KEY_SECONDS = 86_400
 
 
 @contextmanager
-def _service(location: str, load: Load, providers: Providers, *, names: dict[str, str]) -> Iterator[Start]:
+def _service(location: str, load: Load, providers: Providers, *, has_names: bool) -> Iterator[Start]:
     def intents(event: journal.Committed) -> Iterator[journal.Intent]:
         for step in event.data["steps"]:
             run = partial(providers.perform, step, event.data["number"])
-            yield journal.Intent(event.effect_key(step), run, idempotent=_KEY_SECONDS, provider=names.get(step))
+            name = providers.name(step, event.data["number"]) if has_names else None
+            yield journal.Intent(event.effect_key(step), run, idempotent=_KEY_SECONDS, provider=name)
 
     def start(number: int, steps: tuple[Step, ...]) -> None:
         j.append(f"saga-{number}", {"number": number, "steps": list(steps)}, op_id="start")
@@ -29,5 +29,5 @@ def _service(location: str, load: Load, providers: Providers, *, names: dict[str
         yield start
 
 
-named = partial(_service, names=_PROVIDERS)
-unnamed = partial(_service, names={})
+named = partial(_service, has_names=True)
+unnamed = partial(_service, has_names=False)

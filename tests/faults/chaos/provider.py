@@ -123,7 +123,7 @@ class Provider:
         self.entries: list[Entry] = []
         self.blocked: set[str] = set()  # the keys to decline
         self.outages: dict[str, Outcome] = {}  # the outcome of each request and lookup, by the first part of its key
-        self.down: dict[str | None, Outcome] = {}  # the same, by the name of its provider
+        self.down: dict[str | None, Outcome] = {}  # the same, by the name of its provider or of its action
         self.answered_lookups: dict[str, list[float]] = defaultdict(list)  # their times, by key
         self._keys: dict[str, str] = {}  # by reference
         self._receipts: dict[str, str] = {}
@@ -194,7 +194,7 @@ class Provider:
             return "too late"
         if outage := self.outages.get(key.partition("/")[0]):
             return outage
-        if outage := self.down.get(request.provider):
+        if outage := self.down.get(request.provider) or self.down.get(request.action):
             return outage
         if request.key in self.blocked:
             return "declined"

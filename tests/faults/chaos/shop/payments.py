@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from journal import Journal
 from tests.faults.chaos.faults import Faults
 from tests.faults.chaos.provider import Outcome, Provider
-from tests.faults.chaos.shop.shop import CURSOR, PAYMENTS
+from tests.faults.chaos.shop.shop import CURSOR, DEBIT, PAYMENTS
 from tests.faults.chaos.supervisor import Deck
 
 CYCLE_SECONDS_MAX: Final = 60
@@ -19,6 +19,8 @@ OUTCOMES: Final[tuple[Outcome, ...]] = ("rejected", "request lost", "reply lost"
 
 A short campaign only gets the first. A lost reply could carry out the debit or the hold that it expects to fail.
 """
+SCOPES: Final = ((PAYMENTS,), ("charge", DEBIT))
+"""What is down, in one outage after another. In a partial outage, the provider's other calls and its lookups work."""
 
 
 class Sample(NamedTuple):
@@ -38,6 +40,7 @@ class PaymentOutages:
         # These are kept apart from `faults`, which the checks accept as excuses for an outcome that wasn't recorded.
         self._outages = Faults()
         self._outcomes = itertools.cycle(OUTCOMES)
+        self._scopes = itertools.cycle(SCOPES)
         self._samples: list[Sample] = []
 
     def deck(self, seconds: float) -> Deck:
@@ -47,9 +50,10 @@ class PaymentOutages:
 
     def _run_cycle(self, seconds: float) -> None:
         outcome = next(self._outcomes)
+        scope = next(self._scopes)
         time.sleep(seconds / 3)
-        with self._outages.during(outcome):
-            self._provider.down = {PAYMENTS: outcome}
+        with self._outages.during(outcome if PAYMENTS in scope else f"{outcome}, in part"):
+            self._provider.down = dict.fromkeys(scope, outcome)
             time.sleep(seconds / 3)
             self._provider.down = {}
         time.sleep(seconds / 3)
@@ -83,10 +87,7 @@ class PaymentOutages:
         return sum(any(each.started_at <= sample.at <= each.ended_at for sample in samples) for each in self._outages)
 
     def _was_open(self, pid: int | None, at: float) -> bool:
-        """Return whether a worker's circuit had opened in the outage that was going on at a given time.
-
-        `status` only lists a circuit while it holds events back, but it stays open until the provider answers.
-        """
+        """Return whether a worker's circuit had opened in the outage that was going on at a given time."""
         for outage in self._outages.between(at, at):
             if any(sample.pid == pid and outage.started_at <= sample.at <= at for sample in self._samples):
                 return True
