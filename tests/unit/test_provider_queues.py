@@ -215,6 +215,20 @@ def test_dead_providers_leave_room_under_the_limit_for_all_providers() -> None:
     assert not consumer.scheduler.summary().is_at_limit
 
 
+def test_healthy_events_go_before_trials_but_cannot_starve_them() -> None:
+    consumer = after_an_outage(2, waiting=5)
+    consumer.serve("mail")
+    consumer.add("mail", count=20)
+    order = []
+    while len(order) < 18:
+        turn = consumer.scheduler.take(consumer.now)
+        assert turn is not None
+        order.append(turn.waited_for)
+        consumer.scheduler.settle(turn, has_answer=False)
+
+    assert order.count("bank") == 2
+
+
 def test_circuit_ends_with_its_last_event() -> None:
     consumer = Consumer(2)
     consumer.add("bank", count=2)
