@@ -55,14 +55,14 @@ def test_incident_with_four_causes_is_cleared_by_the_printed_commands(tmp_path: 
     assert "several causes" in run(*resend, "--error", "HTTP").stderr
     assert "no other outcome" in run(*failed, "--error", "401", "--accepted", "null").stderr
 
-    assert "resolved 20 effects" in run(*resend, "--error", "401").stdout
+    assert "queued 20 effects to be sent again" in run(*resend, "--error", "401").stdout
     with journal.open(shop.location) as j:
         with_old_key = Checkout(tmp_path)
         with_old_key.recover(j)
 
     paste(shop.location, "connection refused", "resolve", "no\nnot in the log\ny\n" * 3)
     paste(shop.location, "was interrupted", "resolve", "yes\nin the log\nnull\n")
-    assert "resolved 20 effects" in run(*resend, "--error", "401").stdout
+    assert "queued 20 effects to be sent again" in run(*resend, "--error", "401").stdout
     for order in DECLINED:
         shown = run("show", shop.location, f'["{order}",1,"{order}","charge"]').stdout
         assert run(*printed_command(shown, "dismiss")).exit_code == 0

@@ -26,7 +26,7 @@ def test_outage_is_one_group_that_one_command_retries(invoices: Invoices, comman
     assert "now paused" in command("pause collect --reason outage --actor ann").stdout
     assert "Paused:   by ann" in command("status").stdout
     assert len(command(f"{resend} --dry-run --json").stdout.splitlines()) == 3
-    assert "resolved 3 effects" in command(f"{resend} --reason fixed").stdout
+    assert "queued 3 effects to be sent again" in command(f"{resend} --reason fixed").stdout
     invoices.recover()
     assert invoices.charges == []
 

@@ -21,6 +21,7 @@ from journal._effects.reading import checked_record, effect_pages, read_late_eve
 from journal._format.records import OperationRecord, StoredEffectEvent
 from journal._log.streams import Epoch, read_epoch, read_epochs, sequence_of
 from journal._operator.reports.commands import EventCommand, commands_of
+from journal._operator.reports.event_effects import find_effect_keys, payload_bytes
 from journal._storage import Reader, Row
 from journal.errors import CorruptRecordError, EffectPrunedError
 from journal.values import EffectRecord
@@ -31,19 +32,12 @@ _EFFECTS_MAX: Final = 10
 """The effects shown for one event in a list. An event may have any number of them."""
 SINGLE_EVENT_EFFECTS_MAX: Final = 200
 """The effects shown for an event that has the page to itself."""
-_SEARCHED_PAGES_MAX: Final = 40
-"""The pages of the log in which the effects of the shown events are sought. That is about 10,000 records."""
-_LARGE_PAGE_BYTES: Final = 1_000_000
-"""A page of the log with more bytes of events than this ends the search for an event's effects."""
-
-_Link = tuple[int, bytes]
-"""The position of an event, and the key of one of its effects."""
 
 
 class BrowsedEvent(msgspec.Struct, frozen=True):
     """An event with its commands and first effects. `record` is `None` if it was erased, or has a `problem`.
 
-    `may_miss_effects` means that the log was too long to search all of it for effects with business keys.
+    `may_miss_effects` means that the journal was too large to search all of it for effects with business keys.
     """
 
     position: int
@@ -70,24 +64,30 @@ def streams(reader: Reader, prefix: str, after: str, limit: int) -> Iterator[tup
         yield from ((name, epoch, sequences[name]) for name, epoch in epochs.items())
 
 
-def event_page(reader: Reader, stream: str, through: int) -> tuple[list[BrowsedEvent], int | None]:
+def event_page(
+    reader: Reader, stream: str, through: int, *, is_exhaustive: bool = False
+) -> tuple[list[BrowsedEvent], int | None]:
     """Return a stream's last events through a position, newest first, and `through` for the next page, if any."""
     rows: list[Row] = []
     free_bytes = _storage.PAGE_BYTES_MAX
     position = reader.last_operation(stream, through)
     while position and len(rows) < _PAGE_EVENTS and free_bytes > 0:
         rows += reader.read_records([position])
-        free_bytes -= _payload_bytes(rows[-1])
+        free_bytes -= payload_bytes(rows[-1])
         position = reader.last_operation(stream, position - 1)
     hidden = read_epoch(reader, stream).hidden_through
-    return _events(reader, rows, hidden, _EFFECTS_MAX), position if position > hidden else None
+    return _events(
+        reader, rows, hidden, _EFFECTS_MAX, is_exhaustive=is_exhaustive
+    ), position if position > hidden else None
 
 
-def find_event(reader: Reader, stream: str, op_id: str, effects_max: int = _EFFECTS_MAX) -> list[BrowsedEvent]:
+def find_event(
+    reader: Reader, stream: str, op_id: str, effects_max: int = _EFFECTS_MAX, *, is_exhaustive: bool = False
+) -> list[BrowsedEvent]:
     """Return a list that has the event with an ID, or is empty."""
     found = reader.get([_storage.identity_key(stream, read_epoch(reader, stream).number, op_id)])
     hidden = read_epoch(reader, stream).hidden_through
-    return _events(reader, [row for row in found if row], hidden, effects_max)
+    return _events(reader, [row for row in found if row], hidden, effects_max, is_exhaustive=is_exhaustive)
 
 
 def events_with_id(reader: Reader, op_id: str, streams_max: int | None = None) -> Iterator[tuple[str, int]]:
@@ -104,6 +104,19 @@ def timer_positions(reader: Reader, rows: list[Row]) -> set[int]:
     events = {row.position: row.record for row in rows if isinstance(row.record, OperationRecord)}
     identities = {position: (each.stream, each.epoch, each.op_id) for position, each in events.items()}
     return find_timer_events(reader, identities)
+
+
+def authors(reader: Reader, positions: list[int]) -> dict[int, tuple[str | None, bool]]:
+    """Return the actor of the event at each position, and whether a timer has appended it."""
+    actors: dict[int, str | None] = dict.fromkeys(positions)
+    identities = {}
+    for position in positions:  # One at a time, because an event can be as large as 16 MiB.
+        for row in reader.read_records([position]):
+            if isinstance(event := row.record, OperationRecord):
+                actors[position] = event.actor
+                identities[position] = (event.stream, event.epoch, event.op_id)
+    from_timers = find_timer_events(reader, identities)
+    return {position: (actor, position in from_timers) for position, actor in actors.items()}
 
 
 def search_references(store: _storage.Store, text: str) -> Iterator[tuple[list[State], list[EffectRecord]]]:
@@ -138,75 +151,17 @@ def _start_of(item: EffectRecord | EventCommand) -> tuple[datetime, int]:
     return item.at if isinstance(item, EventCommand) else item.first_at, item.position
 
 
-def _events(reader: Reader, rows: list[Row], hidden: int, effects_max: int) -> list[BrowsedEvent]:
+def _events(
+    reader: Reader, rows: list[Row], hidden: int, effects_max: int, *, is_exhaustive: bool
+) -> list[BrowsedEvent]:
     shown = [row for row in rows if row.position > hidden]
-    keys, complete_from = _find_effect_keys(reader, sorted(row.position for row in shown))
+    keys, complete_from = find_effect_keys(reader, shown, is_exhaustive=is_exhaustive)
     from_timers = timer_positions(reader, shown)
     events = []
     for row in shown:
         event = _event(reader, row, keys[row.position], effects_max, may_miss_effects=row.position < complete_from)
         events.append(replace(event, is_from_timer=row.position in from_timers))
     return events
-
-
-def _find_effect_keys(reader: Reader, positions: list[int]) -> tuple[dict[int, list[bytes]], int]:
-    """Return the keys of the effects of the events at some sorted positions, and `complete_from` of `_search_log`.
-
-    No index leads from an event to an effect whose key the application chose freely. However, most effects are
-    recorded soon after their event, and those that have not succeeded are few.
-    """
-    links, complete_from = _search_log(reader, positions)
-    for table in (_storage.OPEN, _storage.PHASES):
-        unsuccessful = reader.scan(table, _storage.prefix_end(table), _storage.PAGE_RECORDS)
-        links += _links_in(unsuccessful)
-
-    keys: dict[int, list[bytes]] = {position: [] for position in positions}
-    for position, key in dict.fromkeys(links):  # An effect has several records.
-        if position in keys:
-            keys[position].append(key)
-    return keys, complete_from
-
-
-def _search_log(reader: Reader, positions: list[int]) -> tuple[list[_Link], int]:
-    """Read a limited number of the log's pages after some sorted positions, and return the effects in them.
-
-    Also return `complete_from`, the position after which the whole log was read. An earlier event may have effects in
-    a part that was left out.
-    """
-    head = reader.head()
-    links: list[_Link] = []
-    searched_through = 0
-    complete_from = 0
-    free_pages = _SEARCHED_PAGES_MAX
-    for index, position in enumerate(positions):
-        if position > searched_through + 1:
-            complete_from = position
-        searched_through = max(searched_through, position)
-        # Each event leaves a share for the later ones, whose effects may be anywhere else in the log.
-        share = free_pages // (len(positions) - index)
-        for _ in range(share):
-            if searched_through >= head:
-                break
-            page = reader.read_log(searched_through, _storage.PAGE_RECORDS)
-            if not page:
-                searched_through = head
-                break
-            links += _links_in(page)
-            searched_through = page[-1].position
-            free_pages -= 1
-            if sum(map(_payload_bytes, page)) > _LARGE_PAGE_BYTES:
-                break
-    if searched_through < head:
-        complete_from = head
-    return links, complete_from
-
-
-def _links_in(rows: list[Row]) -> list[_Link]:
-    return [(row.record.event_position, row.record.key) for row in rows if isinstance(row.record, StoredEffectEvent)]
-
-
-def _payload_bytes(row: Row) -> int:
-    return len(getattr(row.record, "payload", b""))
 
 
 def _event(reader: Reader, row: Row, keys: list[bytes], effects_max: int, *, may_miss_effects: bool) -> BrowsedEvent:

@@ -73,7 +73,7 @@ def test_dismissed_event_is_not_waiting(j: Journal) -> None:
 
     j.admin.dismiss_stream("mails", "bob", **SIGNED)
 
-    assert notes(j, "bob") == {}
+    assert "It was dismissed by ann" in notes(j, "bob")["dismissed"]
     assert notes(j, "ann") == {"bad": BLOCKED}
 
 

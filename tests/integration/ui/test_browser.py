@@ -98,7 +98,8 @@ def test_logs_pass_the_audit_after_an_effect_is_resolved(
         page.goto(link)
         page.locator(".card", has_text="Stuck consumers").get_by_role("link", name="mail").click()
         page.get_by_label("It happened").check()
-        page.get_by_label("Result as JSON").fill("null")
+        page.get_by_label("Receipt or result").fill("null")
+        page.get_by_label("Store it as").select_option("json")
         page.get_by_label("Reason").fill("in the mail log")
         page.get_by_role("button", name="Record outcome").click()
         expect(page.locator("#heading .badge")).to_have_text("accepted")
@@ -239,7 +240,7 @@ def test_hostile_text_is_inert_and_every_linked_page_fits_a_phone(page: Page, tm
                 assert title in seen
             page.goto(f"{client.base_url}effects?failed=1")
             resend_all(page)
-            expect(page.get_by_role("status")).to_contain_text("Resolved 1 effect.")
+            expect(page.get_by_role("status")).to_contain_text("Queued 1 effect to be sent again.")
             with pytest.raises(Error, match="Content Security Policy"):
                 page.add_script_tag(content="alert(1)")
 
@@ -290,7 +291,7 @@ def test_list_that_changes_keeps_its_selection(page: Page, invoices: Invoices) -
         expect(page.locator(".stale")).to_be_visible()
         page.get_by_role("button", name="Send selected again").click()
 
-        expect(page.get_by_role("status")).to_contain_text("Resolved 1 effect.")
+        expect(page.get_by_role("status")).to_contain_text("Queued 1 effect to be sent again.")
     invoices.recover()
     assert invoices.charges == ["in-1"]
 
@@ -304,7 +305,8 @@ def resend_all(page: Page) -> None:
 def record_outcome(page: Page, choice: str, result: str | None = None) -> None:
     page.get_by_label(choice).check()
     if result is not None:
-        page.get_by_label("Result as JSON").fill(result)
+        page.get_by_label("Receipt or result").fill(result)
+        page.get_by_label("Store it as").select_option("json")
     page.get_by_label("Reason").fill("ticket 12")
     page.get_by_role("button", name="Record outcome").click()
     expect(page.get_by_role("status")).to_contain_text("The effect was")
@@ -326,7 +328,7 @@ def test_outage_is_cleared_with_two_forms(page: Page, invoices: Invoices) -> Non
 
         page.goto(f"{client.base_url}effects?failed=1")
         resend_all(page)
-        expect(page.get_by_role("status")).to_contain_text("Resolved 24 effects.")
+        expect(page.get_by_role("status")).to_contain_text("Queued 24 effects to be sent again.")
 
         expect(page.locator("#navigation .count").first).to_have_text("1 to review")
         page.get_by_role("link", name="Resolve", exact=True).click()
@@ -360,7 +362,7 @@ def test_incident_with_four_causes_is_cleared_one_cause_at_a_time(page: Page, tm
             "link", name="with this cause"
         ).click()
         resend_all(page)
-        expect(page.get_by_role("status")).to_contain_text("Resolved 20 effects.")
+        expect(page.get_by_role("status")).to_contain_text("Queued 20 effects to be sent again.")
 
         for declined in DECLINED:
             page.goto(f"{client.base_url}effects?failed=1")
@@ -384,7 +386,8 @@ def test_unchecked_effect_is_left_out_of_a_resolution(page: Page, tmp_path: Path
         page.get_by_label('Select ["mail",7]').uncheck()
         expect(page.locator(".selected")).to_have_text("23 selected")
         page.get_by_label("They happened").check()
-        page.get_by_label("Result as JSON").fill("null")
+        page.get_by_label("Receipt or result").fill("null")
+        page.get_by_label("Store it as").select_option("json")
         page.get_by_label("Reason").fill("in the mail log")
         page.get_by_role("button", name="Resolve selected").click()
 

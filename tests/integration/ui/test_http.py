@@ -32,7 +32,7 @@ def check_pages_and_actions(orders: Journal) -> None:
         (parked,) = orders.admin.consumers()[0].parked
         assert (parked.op_id, parked.actor) == ("poison", "ana")
         for action, phase in (("uncertain", "uncertain"), ("not-performed", "failed"), ("accepted", "accepted")):
-            data = form(orders, action, result='"message-2"')
+            data = form(orders, action, result="message-2")
             client.post(LOST, data=data, follow_redirects=True).raise_for_status()
             event = orders.store.history(LOST_KEY)[-1]
             assert (event.phase, event.reason) == (phase, "ticket 12 (by ana)")
@@ -106,7 +106,7 @@ def test_invalid_or_stale_request_changes_nothing(orders: Journal) -> None:
                 ({"reason": " "}, 400),
                 ({"reason": "x" * 2**20}, 413),
                 ({"action": "x"}, 400),
-                ({"action": "accepted", "result": "unquoted"}, 400),
+                ({"action": "accepted", "result": "unquoted", "result_type": "json"}, 400),
             ]:
                 assert client.post(path, data=form(orders, action) | change).status_code == code
     assert orders.head() == head

@@ -45,7 +45,7 @@ def test_bulk_form_applies_only_to_the_effects_that_it_showed(invoices: Invoices
         invoices.fail("in-4", failure=PermissionError)
 
         answer = " ".join(form.send().text.split())
-        assert "Resolved 2 effects. Left out 1 effect that had changed" in answer
+        assert "Queued 2 effects to be sent again. Left out 1 effect that had changed" in answer
         invoices.recover()
         assert form.send().status_code == 409
     assert invoices.charges == ["in-1", "in-2"]
@@ -109,7 +109,7 @@ def test_form_resolves_only_the_selected_effects_of_its_own_list(invoices: Invoi
 
         answer = form.send(data=form.data | {"row-1": second, "row-2": uncertain.record.position})
 
-    assert "Resolved 1 effect. Left out 1 effect" in " ".join(answer.text.split())
+    assert "Queued 1 effect to be sent again. Left out 1 effect" in " ".join(answer.text.split())
     invoices.recover()
     assert invoices.charges == ["in-2"]
 
@@ -189,5 +189,5 @@ def test_interrupted_direct_call_is_listed_and_resolved(tmp_path: Path) -> None:
             page = client.get(path).text
             assert ("was interrupted" in page, JARGON.findall(page)) == (True, []), path
 
-        Form(client, 'effect?key="mail"', action="accepted", result="null").send().raise_for_status()
+        Form(client, 'effect?key="mail"', action="accepted", result_type="none").send().raise_for_status()
         assert not j.admin.status().needs_operator

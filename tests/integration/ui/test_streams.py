@@ -83,7 +83,8 @@ def test_operator_resolves_the_effect_that_blocks_a_consumer_and_its_lag_falls(p
         expect(page.locator("#events header time")).to_have_text(re.compile(rf"{stored_at:%Y-%m-%d %H:%M:%S}\.\d+ UTC"))
         page.get_by_role("link", name="mail").click()
         page.get_by_label("It happened").check()
-        page.get_by_label("Result as JSON").fill("null")
+        page.get_by_label("Receipt or result").fill("null")
+        page.get_by_label("Store it as").select_option("json")
         page.get_by_label("Reason").fill("in the mail log")
         page.get_by_role("button", name="Record outcome").click()
         expect(page.locator("#heading .badge")).to_have_text("accepted")
@@ -193,6 +194,7 @@ def test_invalid_query_is_rejected(orders: Journal) -> None:
 
 
 def test_reads_do_not_grow_with_streams_or_events(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("journal._operator.reports.event_effects._SCANNED_EFFECTS_MAX", 100)
     reads: Counter[str] = Counter()
 
     def count(method: str) -> None:
