@@ -180,7 +180,8 @@ class Providers:
     def restrict(self, turn: Turn[Any], *, may_expose: bool) -> None:
         """Set the providers at which a turn that is about to start must not begin an effect.
 
-        Any other provider stays within its limit even if this turn and all the running ones end in doubt there.
+        Any other provider stays within its limit even if this turn and all the running ones end in doubt there. A
+        turn that can reach a crowded provider counts as exposed.
         """
         backoff = self._retries.get(turn.position)
         exempt = turn.waited_for if backoff is None else backoff.provider
@@ -189,7 +190,9 @@ class Providers:
             provider for provider, doubts in self._retries.doubts_by_provider.items() if doubts >= room_needed
         }
         turn.near_limit = frozenset(near_limit - {exempt})
-        crowded = () if may_expose else self._retries.crowded
+        if turn.risk is None and may_expose and not self._retries.crowded <= turn.near_limit:
+            turn.risk = "exposed"
+        crowded = () if turn.risk else self._retries.crowded
         turn.open_circuits = _OpenCircuits(exempt, (self.open, turn.near_limit, crowded))
 
     def _may_add_doubt(self, provider: str) -> bool:

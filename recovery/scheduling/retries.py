@@ -22,7 +22,7 @@ class Retries:
     Attributes:
         doubts: The failed events that are in doubt. Only this class changes it, or the next two.
         doubts_by_provider: Their number for each named provider that has any.
-        crowded: The named providers that have at least as many failed events as there are workers.
+        crowded: The named providers whose circuits are closed, although they have a failed event for each worker.
     """
 
     def __init__(self, concurrency: int, pause: Callable[[], float], is_open: Callable[[str], bool]) -> None:
@@ -31,6 +31,7 @@ class Retries:
         self.crowded: set[str] = set()
         self._concurrency = concurrency
         self._pause = pause
+        self._is_open = is_open
         self._answers = 0
         self._backoffs: dict[int, Backoff] = {}
         self._queues = {_UNNAMED: self._new_queue()}
@@ -83,14 +84,16 @@ class Retries:
             self.doubts_by_provider[provider] += change
             if not self.doubts_by_provider[provider]:
                 del self.doubts_by_provider[provider]
-        failed = len(self.failed_at(provider))
-        if failed >= self._concurrency:
+        self._update_crowded(provider)
+        if not self.failed_at(provider):
+            del self._queues[provider]
+            self._rota.remove(provider)
+
+    def _update_crowded(self, provider: str) -> None:
+        if len(self.failed_at(provider)) >= self._concurrency and not self._is_open(provider):
             self.crowded.add(provider)
         else:
             self.crowded.discard(provider)
-        if not failed:
-            del self._queues[provider]
-            self._rota.remove(provider)
 
     def enqueue(self, position: int) -> None:
         """Let `take` return a failed event once it is due."""
@@ -103,6 +106,7 @@ class Retries:
         """Note that a provider's circuit has opened or closed."""
         if provider in self._queues:
             self._rota.wake(provider)
+            self._update_crowded(provider)
 
     def take(self, now: float, *, is_open: bool) -> int | None:
         """Return an event to retry now, either at an open circuit or elsewhere. It keeps its backoff."""

@@ -33,7 +33,7 @@ class Turn(msgspec.Struct, Generic[T], eq=False):
     started_at: float
     waited_for: str | None = None
     open_circuits: Container[str | None] = ()
-    near_limit: Container[str] = ()
+    near_limit: frozenset[str] = frozenset()
     risk: Risk | None = None
     has_new_event: bool = False
     work: T | None = None
