@@ -300,6 +300,7 @@ def test_resolve_requires_the_current_position(path: Path) -> None:
         (["show", "PATH", ""], "key"),
         (["resolve", "PATH", "charge", "--at", "6", "--reason", "r"], "--accepted, --uncertain and --not-performed"),
         (["resolve", "PATH", "charge", "--at", "6", "--reason", "r", "--accepted", "m-7"], "not valid JSON"),
+        (["resolve", "PATH", "charge", "--at", "6", "--reason", "r", "--accepted", "1234e5"], """as in '"1234e5"'"""),
         (["resolve", "PATH", "charge", "--at", "6", "--reason", "r", "--accepted", "[" * 3_000], "not valid JSON"),
         (
             ["resolve", "PATH", "charge", "--at", "6", "--reason", "r", "--accepted", "NaN"],

@@ -1,5 +1,6 @@
-"""`journal show` and a stream's page say who has appended each event, and don't blame an actor for a deadline."""
+"""The commands and the pages say who has appended each event, and do not blame an actor for a deadline."""
 
+import re
 from collections.abc import Callable
 from datetime import timedelta
 from pathlib import Path
@@ -73,6 +74,28 @@ def test_page_of_a_stream_names_the_author_of_each_event(location: str) -> None:
         for stream, author in AUTHORS.items():
             text = client.get("stream", params={"name": stream}).text.replace("<bdi>", "").replace("</bdi>", "")
             assert f" by {author} · position" in text
+
+
+def test_search_names_the_author_of_each_event(location: str) -> None:
+    with journal.open(location) as j, mounted(j) as client:
+        (scheduled,) = j.read("scheduled")
+        by_id, by_position = (
+            re.sub("<.*?>", "", client.get("search", params={"q": text}).text)
+            for text in ("expiry", scheduled.position)
+        )
+
+    assert "in appended by eve" in by_id
+    assert "in scheduled by a timer set by bob" in by_id
+    assert "in scheduled by a timer set by bob" in by_position
+
+
+def test_log_marks_only_the_events_of_timers(location: str) -> None:
+    events = [entry for entry in run_json("log", location) if entry["kind"] == "operation"]
+
+    assert {event["stream"]: event.get("via") for event in events} == {
+        stream: None if author == "eve" else "timer" for stream, author in AUTHORS.items()
+    }
+    assert re.search("actor=bob .* via=timer", run("log", location, "--stream=scheduled").stdout)
 
 
 def test_event_with_the_longest_stream_and_id_is_shown(location: str) -> None:
