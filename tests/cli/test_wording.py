@@ -34,7 +34,7 @@ def test_status_gives_the_end_of_a_grace_period(new_journal_location: Callable[[
     with journal.open(new_journal_location(), create=True, clock=clock) as j:
         j.append("orders", 1, op_id="a")
         j.recover("charges", intents=unanswered_charge)
-        assert "The grace period ends at 2030-01-01 12:10:00 UTC." in str(j.admin.status().cursors[0].advice)
+        assert "its grace period ends at 2030-01-01 12:10:00 UTC." in str(j.admin.status().cursors[0].advice)
 
         clock.advance(600)
         assert "ends at" not in str(j.admin.status().cursors[0].advice)

@@ -15,6 +15,7 @@ labels              what people call events and effects
 log_entries         the records of the log, as an operator sees them
 missing_effects     the effects that are missing since a restore
 moves               the text that describes a cursor's move, or the change of a stream's events
+outages             the account of an outage: the provider, what waits for it, and what to do
 overview            the state of the whole journal, for `Admin.status`
 permanent_failures  the permanent failures of consumers
 restore_steps       the short form of the restore checklist

@@ -89,7 +89,10 @@ def print_failures_in_doubt(report: Report, failures: list[ledger.State]) -> Non
             "If it happened (replace null with the result's JSON if your code uses it):",
             f"{resolve} --accepted null {resolutions.CHECKED}",
         )
-        if consumer := state.record.consumer:
+        consumer = state.record.consumer
+        if consumer in report.in_outage:
+            print_paragraph("If it didn't happen, leave it until the consumer's outage has ended.")
+        elif consumer:
             print_paragraph(
                 "If it didn't happen, or you have undone it, dismiss its event:",
                 dismiss_command(report.path, consumer, state.record.event_position),

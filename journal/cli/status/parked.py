@@ -41,7 +41,12 @@ def print_advice_for_all(report: Report, cursor: CursorStatus, *, is_overdue: bo
             "It blocks the deletion of newer events until it runs or is dismissed."
         )
     unfinished = [event for event in cursor.parked if needs_operator(event) or event.waits_for]
-    if len(unfinished) > 1:
+    if len(unfinished) > 1 and cursor.name in report.in_outage:
+        print_paragraph(
+            f"To retry the {len(unfinished):,} that were resolved, or whose retry has failed or is blocked:",
+            retry_command(report.path, cursor.name, None),
+        )
+    elif len(unfinished) > 1:
         print_paragraph(
             f"To retry or dismiss the {len(unfinished):,} that were resolved, or whose retry has failed or is blocked:",
             retry_command(report.path, cursor.name, None),
@@ -62,6 +67,8 @@ def _print_commands(report: Report, cursor: CursorStatus, event: CursorAction) -
     elif not event.waits_for:
         print_paragraph("To retry it:", retry)
 
+    if cursor.name in report.in_outage:
+        return
     blocks_others = any(other.waits_for == event.position for other in cursor.parked)
     purpose = "To dismiss it, which unblocks the retries behind it:" if blocks_others else "To dismiss it:"
     print_paragraph(purpose, dismiss_command(report.path, cursor.name, event.position))

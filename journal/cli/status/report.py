@@ -32,6 +32,7 @@ class Report:
         path: The journal's location, as a shell word.
         is_full: Whether `--full` was passed.
         is_about_one_stream: Whether `--stream` was passed.
+        in_outage: The consumers for which the report must not offer to park or dismiss an event.
         limit: The most items in a list, or `None` for all.
     """
 
@@ -43,6 +44,7 @@ class Report:
         self.path = path
         self.is_full = is_full
         self.is_about_one_stream = is_about_one_stream
+        self.in_outage: set[str] = set()
         self.limit = None if is_full else _LISTED_MAX
         self._given_advice: set[str] = set()
 

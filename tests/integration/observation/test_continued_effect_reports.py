@@ -50,7 +50,7 @@ def paste(output: str, location: Any, containing: str) -> None:
 
 
 def test_thirty_timeouts_and_a_success_are_a_warning_that_the_printed_command_ends(location: Any) -> None:
-    warning = "No action required: 30 uncertain effects."
+    warning = "No action required: 30 effects continued without a known outcome."
     with journal.open(location, create=True) as j:
         send_mails(j, ["lost"] * 30 + ["sent"])
         assert (metrics(j)["journal_needs_operator"], metrics(j)["journal_effects_to_check"]) == (0, 30)

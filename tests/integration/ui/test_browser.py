@@ -486,7 +486,7 @@ def test_page_of_an_outage_names_the_provider_until_it_is_back(page: Page, tmp_p
             page.goto(str(client.base_url))
             page.get_by_role("link", name="trips").first.click()
             heading = page.locator("#heading")
-            expect(heading).to_contain_text("'payments' is at its in-doubt limit, and is holding back 3 streams")
+            expect(heading).to_contain_text("7 streams wait for provider 'payments', which is at its in-doubt limit")
             expect(heading).to_contain_text("the other providers carry on")
 
             del airline.troubles["payments"]
@@ -495,7 +495,7 @@ def test_page_of_an_outage_names_the_provider_until_it_is_back(page: Page, tmp_p
             page.get_by_role("button", name="Apply").click()
 
             airline.wait_for("ann", "bob", "cyd")
-            expect(heading).not_to_contain_text("holding back")
+            expect(heading).not_to_contain_text("wait for provider")
 
 
 def test_command_keeps_the_spaces_of_a_name_when_it_is_copied(page: Page, tmp_path: Path) -> None:
