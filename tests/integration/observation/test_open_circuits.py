@@ -38,7 +38,7 @@ def location(new_journal_location: Any) -> Any:
 @pytest.fixture
 def airline(location: Any, clock: ManualClock, monkeypatch: pytest.MonkeyPatch) -> Iterator[Airline]:
     # A probe would turn a waiting event into a failed one while the test looks at it.
-    monkeypatch.setattr("recovery.scheduling.providers._Circuit.probe_at", lambda *_, **__: float("inf"))
+    monkeypatch.setattr("recovery.scheduling.breaker.Breaker.probe_at", lambda *_, **__: float("inf"))
     log = RecordingLogger()
     with journal.open(location, create=True, clock=clock, logger=log) as j:
         yield Airline(j, log)
@@ -83,7 +83,7 @@ def test_status_names_the_provider_and_does_not_claim_that_every_stream_waits(ai
 
     output = " ".join(run("status", location).stdout.split())
 
-    assert "Provider: 'payments' is at its in-doubt limit, and is holding back 3 streams" in output
+    assert "Outage: 7 streams wait for provider 'payments', which is at its in-doubt limit." in output
     assert "even for healthy streams" not in output
     (cursor,) = json.loads(run("status", location, "--json").stdout)["cursors"]
     assert cursor["open_circuits"] == [{"provider": "payments", "waiting_groups": 3, "is_at_limit": True}]
@@ -96,11 +96,11 @@ def test_pages_and_metrics_name_the_provider(airline: Airline) -> None:
         metrics = {family.name: family.samples for family in JournalCollector(airline.j).collect()}
 
     for page in pages:
-        assert "'payments' is at its in-doubt limit, and is holding back 3 streams" in html.unescape(page)
+        assert "7 streams wait for provider 'payments', which is at its in-doubt limit" in html.unescape(page)
         assert "every stream</" not in page
     assert "may be waiting for a provider" in stream
     (waiting,) = metrics["journal_provider_waiting_groups"]
-    assert (waiting.labels["cursor"], waiting.labels["provider"], waiting.value) == ("trips", "payments", 3)
+    assert (waiting.labels["cursor"], waiting.labels["provider"], waiting.value) == ("trips", "payments", 7)
     assert [sample.value for sample in metrics["journal_consumer_at_limit"]] == [1]
 
 
@@ -121,7 +121,7 @@ def test_oldest_event_that_waits_needs_an_operator_after_five_minutes(airline: A
         assert (airline.status().reason, airline.status().is_stuck) == ("circuit-open", True)
 
         with mounted(airline.j) as client:
-            headline = "'trips': provider 'payments' keeps failing, and is holding back 1 stream."
+            headline = "'trips': 1 stream waits for provider 'payments', which keeps failing."
             assert headline in html.unescape(client.get("").text)
 
 
