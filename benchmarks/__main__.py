@@ -24,6 +24,7 @@ PARTS = {
     "latency.tenants": "latency.tenants",
     "latency.outage": "latency.outage.part",
     "latency.tail": "latency.tail",
+    "latency.polls": "latency.polls",
     "throughput.events": "throughput.events.part",
     "throughput.flush": "throughput.flush",
     "throughput.order": "throughput.order",
@@ -44,7 +45,7 @@ PARTS = {
 """The module that has each part's `run` function. A part's name starts with the name of its suite."""
 SUITES = list(dict.fromkeys(part.partition(".")[0] for part in PARTS))
 DEFAULT_SUITE = "overview"
-SIMPLE_PARTS = {DEFAULT_SUITE, "kill", "latency.tail", "latency.tenants"}
+SIMPLE_PARTS = {DEFAULT_SUITE, "kill", "latency.polls", "latency.tail", "latency.tenants"}
 """These need only the library's own dependencies, and choose their own number of rounds."""
 WEBHOOKS = Path(__file__).parent / "data" / "webhooks.jsonl.xz"
 

@@ -216,6 +216,15 @@ def test_tail_part_reports_each_system_and_both_targets(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow(nightly=True)
+def test_polls_part_reports_each_target_and_finds_no_records_or_warnings(tmp_path: Path) -> None:
+    result = run_with_only(DEPENDENCIES, tmp_path, "latency.polls")
+
+    assert result.returncode == 0, result.stderr
+    assert re.findall(r"At most ([\d.]+): ", result.stdout) == ["1.1", "30", "50", "0", "0"]
+    assert result.stdout.count("At most 0: met") == 2
+
+
+@pytest.mark.slow(nightly=True)
 def test_recover_part_compares_each_workload_with_the_baseline(tmp_path: Path) -> None:
     arguments = ["regressions.recover", "--quick", "--only", "LMDB", "--baseline", str(ROOT), "--disk", str(tmp_path)]
 
