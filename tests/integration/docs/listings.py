@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.integration.docs.pages import ROOT, read_blocks, write_earlier_files, write_files
+from tests.integration.docs.pages import ROOT, edit, read_blocks, write_earlier_files, write_files
 
 
 @contextlib.contextmanager
@@ -90,3 +90,13 @@ journal.Journal.close = announce_and_close
 {provider}.deliver = terminate_and_deliver
 """,
     )
+
+
+def apply_diffs(page: str) -> None:
+    """Make the changes in the `diff` blocks of a page under `docs`, each in the one file that has its old lines."""
+    diffs = [block.text for block in read_blocks(ROOT / "docs" / page) if block.language == "diff"]
+    for hunk in "@@\n".join(diffs).split("@@\n"):
+        lines = hunk.splitlines(keepends=True)
+        old, new = ("".join(line[1:] for line in lines if line[0] != sign) for sign in "+-")
+        (file,) = [file for file in Path().glob("*.py") if old in file.read_text(encoding="utf-8")]
+        edit(file.name, old, new)

@@ -16,7 +16,7 @@ from tests.integration.docs.pages import PAGES, ROOT, read_blocks, wide_lines
 BLOCKS = [block for page in PAGES for block in read_blocks(page)]
 RUNNABLE = {"python", "console"}
 # Require a language on every block, so that an unlabelled example cannot go untested.
-SHOWN = {"bash", "text", "toml", "mermaid", "json", "sql", "yaml"}
+SHOWN = {"bash", "text", "toml", "mermaid", "json", "sql", "yaml", "diff"}
 PAGES_TO_RUN = [
     page for page in PAGES if any(block.language in RUNNABLE and not block.no_run for block in read_blocks(page))
 ]

@@ -2,6 +2,9 @@
 
 import json
 from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import make_dataclass
+from datetime import timedelta
 from functools import partial
 from importlib import import_module
 from pathlib import Path
@@ -34,7 +37,7 @@ def record(j: Journal, *events: object) -> None:
 
 def replace_the_refund(before: str) -> None:
     """Yield `refund_or_credit` instead of the undo's refund, just before the given line."""
-    edit("process.py", "    if payment:\n", "    if False:\n")
+    edit("process.py", '    if payment := done["charge"]:\n', '    payment = done["charge"]\n    if False:\n')
     edit("process.py", before, f"    if payment:\n        yield refund_or_credit(p, ad, payment)\n{before}")
     edit("process.py", "from providers", "from refunds import refund_or_credit\nfrom providers")
 
@@ -67,7 +70,7 @@ def test_declined_refund_is_credited() -> None:
 
 
 def test_declined_refund_leaves_the_slot_reserved_if_it_comes_first() -> None:
-    replace_the_refund(before="    if translation:\n")
+    replace_the_refund(before='    if translation := done["translate"]:\n')
 
     with pytest.raises(AssertionError, match="the slot is still reserved"):
         explore(withdraw_with_a_closed_card, surprises=1, state=import_module("adverts").state)
@@ -129,27 +132,96 @@ def test_loop_drops_the_partners_after_one_that_declines() -> None:
         explore(copy_to_partners, surprises=1, state=import_module("adverts").state)
 
 
-@pytest.mark.parametrize(
-    "verdict, status", [("approved", "charging"), ("rejected", "undoing"), ("pending", "in review")]
-)
-def test_poll_stores_only_a_final_verdict(verdict: str, status: str, caplog: pytest.LogCaptureFixture) -> None:
-    clock = ManualClock()
-    poll = import_module("polls").poll
-    with journal.open(":memory:", state=import_module("adverts").state, clock=clock) as j:
-        fake = import_module("test_adverts").FakeApi(j, SimpleNamespace(clock=clock), "slow")
+class PolledAgency:
+    """Runs the service with `poll_review`, for an advert that the agency reviews without sending a webhook."""
 
-        def answer(request: httpx.Request) -> Any:
-            if request.url.path == "/reviews/review":
-                return httpx.Response(200, json={"status": verdict})
-            return fake(request)
-
-        providers = connect(answer)
+    def __init__(self, j: Journal, clock: ManualClock) -> None:
+        edit("process.py", "from providers", "from polls import poll_review\nfrom providers")
+        approved = "        case Approved():\n"
+        edit("process.py", approved, f"            yield from poll_review(j, p, ad)\n{approved}")
+        self.j, self.clock = j, clock
+        self.fake = import_module("test_adverts").FakeApi(j, SimpleNamespace(clock=clock), "slow")
+        self.verdict = "pending"
+        self.polls = 0
         submit(j)
-        for _ in range(2):  # The first round comes before the review, and the second requests it.
-            poll(j, providers)
-            j.recover("steps", intents=steps_with(j, answer))
 
-        poll(j, providers)
+    def answer(self, request: httpx.Request) -> Any:
+        if request.url.path != "/reviews/review":
+            return self.fake(request)
+        self.polls += 1
+        return httpx.Response(200, json={"status": self.verdict})
 
-        assert j.load(AD).state.status == status
-    assert "can't poll" not in caplog.text
+    def work_after(self, **duration: float) -> str | None:
+        """Handle all the events that are ready, and return the reason for stopping."""
+        self.clock.advance(timedelta(**duration))
+        while True:
+            head = self.j.head()
+            stop = self.j.recover("steps", intents=steps_with(self.j, self.answer)).stopped
+            if stop or self.j.head() == head:
+                return stop and stop.reason
+
+
+@contextmanager
+def polled_agency() -> Iterator[PolledAgency]:
+    clock = ManualClock()
+    with journal.open(":memory:", state=import_module("adverts").state, clock=clock) as j:
+        yield PolledAgency(j, clock)
+
+
+@pytest.mark.parametrize("verdict, ending", [("approved", "charge"), ("rejected", "discard release")])
+def test_poll_stores_only_the_final_verdict(verdict: str, ending: str) -> None:
+    with polled_agency() as agency:
+        assert agency.work_after(seconds=0) == "waiting"
+        head, polls = agency.j.head(), agency.polls
+        assert agency.work_after(seconds=60) == "waiting"
+        assert (agency.j.head(), agency.polls) == (head, polls + 1)
+
+        agency.verdict = verdict
+
+        assert agency.work_after(seconds=60) is None
+        assert agency.fake.done == f"reserve translate review {ending}".split()
+
+
+def test_deadline_ends_the_polls_and_undoes_the_advert() -> None:
+    with polled_agency() as agency:
+        assert agency.work_after(seconds=0) == "waiting"
+
+        assert agency.work_after(days=2) is None
+        assert agency.fake.done == ["reserve", "translate", "review", "discard", "release"]
+
+
+def test_undo_waits_behind_a_poll_that_does_not_check_the_deadline() -> None:
+    edit("polls.py", 'j.load(ad).state.status != "in review"', "False")
+    with polled_agency() as agency:
+        assert agency.work_after(seconds=0) == "waiting"
+
+        assert agency.work_after(days=2) == "waiting"
+        assert agency.j.load(AD).state.status == "undoing"
+        assert "release" not in agency.fake.done
+
+
+def test_unknown_verdict_is_a_failure_rather_than_a_wait() -> None:
+    with polled_agency() as agency:
+        agency.verdict = "lost"
+
+        with pytest.raises(ValueError, match="unknown status 'lost'"):
+            agency.work_after(seconds=0)
+
+
+def test_old_worker_skips_a_step_that_depends_on_a_field_but_its_undo_does_not_hang() -> None:
+    adverts, clock = import_module("adverts"), ManualClock()
+    with_field = make_dataclass("Submitted", [("text", str), ("cents", int), ("is_featured", bool, False)])
+    with journal.open("adverts.journal", create=True, events=with_field | adverts.Undone, clock=clock) as j:
+        j.append(AD, with_field("Piano", 900, is_featured=True), op_id="submit")
+
+    with journal.open("adverts.journal", state=adverts.state, clock=clock) as j:
+        fake = import_module("test_adverts").FakeApi(j, SimpleNamespace(clock=clock), "slow")
+        j.recover("steps", intents=steps_with(j, fake))
+        assert j.load(AD).state.status == "in review"
+        assert fake.done[:2] == ["reserve", "translate"]
+
+        record(j, adverts.CalledOff("withdrawn"))
+        import_module("process").STEPS.add("feature")  # The new release asks about the skipped step.
+        j.recover("steps", intents=steps_with(j, fake))
+
+        assert fake.done[-2:] == ["discard", "release"]
