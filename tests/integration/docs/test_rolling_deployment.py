@@ -152,6 +152,10 @@ def roll_out(deployment: Deployment) -> None:
     assert [deployment.providers.plans[number].done for number in waiting] == [[]] * 4
 
     deployment.start(NEW)  # It has to take over from the old worker, which keeps running.
+    deployment.wait_until(lambda: len(deployment.providers.killed) >= 2)
+    # The old worker may have taken the consumer back after that kill. It won't hand it over for an event that it can
+    # decode, even if its `steps` fails there.
+    deployment.kill(OLD)
     deployment.check_books(*waiting)
 
 
@@ -161,6 +165,7 @@ def roll_back_and_deploy_again(deployment: Deployment) -> None:
     begun = featured(Plan(f"{' '.join(in_review)} discard unfeature release", "withdrawn", verdict="pending"))
     deployment.wait_until(lambda: deployment.providers.plans[begun].done == in_review)
 
+    deployment.start(OLD)
     deployment.kill(NEW)
     deployment.withdraw(begun)
     fresh = featured(Plan(FEATURED, "published"))

@@ -158,7 +158,7 @@ class PolledAgency:
             head = self.j.head()
             stop = self.j.recover("steps", intents=steps_with(self.j, self.answer)).stopped
             if stop or self.j.head() == head:
-                return stop and stop.reason
+                return stop.reason if stop else None
 
 
 @contextmanager

@@ -114,7 +114,7 @@ def test_subclass_that_an_old_worker_has_refused_in_the_outbox_is_paid_correctly
     assert pay(new, postgres_url) == [("ann", 900)]
 
 
-def total_of(release: Any) -> Reducer[int, Any]:
+def total_of(release: Any) -> Reducer[int]:
     def add(total: int, event: object) -> int:
         return total + (release.net_cents(event) if isinstance(event, release.Payout) else 0)
 
