@@ -9,6 +9,7 @@ from __future__ import annotations
 from functools import partial
 
 from journal._consumers.events.effect_calls import ConsumerWork
+from journal._consumers.events.unfinished_effects import RetriedEffects, keys_of
 from journal._effects import ledger
 from journal._format.records import CLEARED, UNCERTAIN, VIA_RESOLVE, StoredEffectEvent
 from journal._primitives.requests import Read, Steps
@@ -18,21 +19,26 @@ from journal.errors import RetryAfter
 from recovery.intents import StopReason
 
 
-def stop_reason(work: ConsumerWork, error: Exception, consumer: str) -> Steps[StopReason | None]:
+def stop_reason(
+    work: ConsumerWork, error: Exception, consumer: str, effects: RetriedEffects
+) -> Steps[StopReason | None]:
     """Return "waiting" for a wait, "failed" for a throttle, or `None` if the exception isn't a `RetryAfter`."""
     if not isinstance(error, RetryAfter):
         return None
     if has_mark(error, FROM_EFFECT) or has_mark(error, SENT_ONCE):  # It has only passed through `intents`.
         return "failed"
-    passed = {effect.encoded_key for effect in work.effects[: len(work.outcomes)]}
-    ahead = set(work.unfinished) - passed
-    if ahead and (yield from Read(partial(_has_unfinished, ahead, consumer))):
+    if work.order_error is not None:  # An event without a group blocks all later ones, which needs an alarm.
+        return "failed"
+    if (yield from Read(partial(_has_unfinished, work, consumer, effects), is_long=True)):
         return "failed"
     return "waiting"
 
 
-def _has_unfinished(encoded_keys: set[bytes], consumer: str, reader: Reader) -> bool:
-    """Return whether any of these effects is still unfinished, unless it is another consumer's."""
+def _has_unfinished(work: ConsumerWork, consumer: str, effects: RetriedEffects, reader: Reader) -> bool:
+    """Return whether the event has an unfinished effect that this turn hasn't passed, and no other consumer owns."""
+    event = work.committed
+    passed = {effect.encoded_key for effect in work.effects[: len(work.outcomes)]}
+    encoded_keys = set(keys_of(event, effects.read(event.stream, event.position, reader.head(), reader))) - passed
     states = filter(None, (ledger.read_effect(reader, key) for key in encoded_keys))
     own = (state.record for state in states if not consumer or state.record.consumer in ("", consumer))
     return any(map(_is_unfinished, own))

@@ -248,6 +248,21 @@ def test_wait_does_not_lift_the_in_doubt_limit(cloud: Cloud, attempts: int) -> N
     assert charge.count == 4
 
 
+@pytest.mark.parametrize("cursor", ["tenants", 0])
+@pytest.mark.parametrize("error", [NotPerformed(), TimeoutError()], ids=["failed", "uncertain"])
+def test_recover_does_not_call_it_a_wait_while_an_effect_is_unfinished(cloud: Cloud, cursor: Any, error: Any) -> None:
+    cloud.sign_up("ann")
+    for _ in range(2):
+        cloud.j.recover(cursor, intents=lambda _: [Intent("charge", raising(error))])
+    assert reason_of(cloud.j.recover(cursor, intents=raising(RetryAfter(5)))) == "failed"
+
+
+def test_event_without_a_group_cannot_block_all_others_silently(cloud: Cloud) -> None:
+    cloud.sign_up("ann")
+    with cloud.consumer(raising(retry_after(0.001)), ordered_by=raising(KeyError("tenant"))):
+        wait_until(lambda: "consumer_stuck" in cloud.alarms())
+
+
 def test_another_consumers_failure_does_not_turn_a_wait_into_a_throttle(cloud: Cloud) -> None:
     cloud.sign_up("ann")
     assert cloud.j.recover("mail", intents=lambda _: [Intent("welcome", raising(TimeoutError()))]).stopped
