@@ -22,6 +22,8 @@ _LARGE_PAGE_BYTES: Final = 1_000_000
 """A page of the log with more bytes of events than this ends the search for an event's effects."""
 _SCANNED_EFFECTS_MAX: Final = 20_000
 """If a journal has no more finished effects than this, all of them are read when the log is too long."""
+_SCANNED_BYTES_MAX: Final = 20_000_000
+"""That search is abandoned once it has read this many bytes of results."""
 _KEY_NAMES_MAX: Final = 10
 """How many first parts of keys, such as "charge", are tried with a stream's name and with its events' IDs."""
 _KEYS_PER_PREFIX_MAX: Final = 100
@@ -46,8 +48,9 @@ def find_effect_keys(reader: Reader, events: list[Row], *, is_exhaustive: bool =
     positions = sorted(row.position for row in events)
     links, complete_from = _search_log(reader, positions)
     if positions and positions[0] < complete_from:
-        if is_exhaustive or _has_few_effects(reader):
-            links += _links_in(chain.from_iterable(state_pages(reader)))
+        all_links = _search_all_effects(reader, set(positions), is_exhaustive=is_exhaustive)
+        if all_links is not None:
+            links += all_links
             complete_from = 0
         else:
             links += _search_likely_keys(reader, events, links)
@@ -59,6 +62,20 @@ def find_effect_keys(reader: Reader, events: list[Row], *, is_exhaustive: bool =
         if position in keys:
             keys[position].append(key)
     return EffectKeys(keys, complete_from)
+
+
+def _search_all_effects(reader: Reader, positions: set[int], *, is_exhaustive: bool) -> list[_Link] | None:
+    """Return the effects of the events at some positions, or `None` if there is too much to read."""
+    if not is_exhaustive and not _has_few_effects(reader):
+        return None
+    links: list[_Link] = []
+    free_bytes = _SCANNED_BYTES_MAX
+    for page in state_pages(reader):
+        if free_bytes <= 0 and not is_exhaustive:
+            return None
+        links += [(position, key) for position, key in _links_in(page) if position in positions]
+        free_bytes -= sum(len(getattr(row.record, "proof", None) or b"") for row in page)
+    return links
 
 
 def _has_few_effects(reader: Reader) -> bool:

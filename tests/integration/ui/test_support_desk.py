@@ -116,15 +116,16 @@ def test_charge_is_shown_after_a_backlog_of_2600_orders(page: Page, tmp_path: Pa
             expect(page.locator("#incomplete")).to_have_count(0)
 
 
+@pytest.mark.parametrize("limit", ["_SCANNED_EFFECTS_MAX", "_SCANNED_BYTES_MAX"])
 def test_large_journal_shows_the_likely_effects_and_offers_to_search_for_the_rest(
-    desk: Desk, monkeypatch: pytest.MonkeyPatch
+    desk: Desk, monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
     def keys_of(event: Committed) -> list[journal.Key]:
         return [("charge", event.stream), (event.stream, "step", "pack"), ("mail", event.op_id), f"#{event.position}"]
 
     monkeypatch.setattr(f"{LIMITS}._SEARCHED_PAGES_MAX", 1)
-    monkeypatch.setattr(f"{LIMITS}._SCANNED_EFFECTS_MAX", 100)
-    work_off_backlog(desk.j, 40, keys_of)
+    monkeypatch.setattr(f"{LIMITS}.{limit}", 100)
+    work_off_backlog(desk.j, 70, keys_of)
     effects, warning = desk.page.locator("#events .row strong"), desk.page.locator("#incomplete")
 
     desk.open("stream?name=order-39")
