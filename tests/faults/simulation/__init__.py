@@ -5,6 +5,7 @@ jumps. Running a seed again repeats its failure exactly. In some histories of ea
 no `idempotent`, `reconcile` or `on_uncertain`, and their provider doesn't deduplicate.
 
 The checks don't use the library's decision tables. `audit.py` checks each effect's records and requests, `waiting.py`
-checks cursors and the in-doubt limits, and `shop/` checks timers, compensations, giving up, repeats and commands. The
-planted bugs in `bugs.py` and `shop/bugs.py` show that these checks can fail.
+checks cursors and the in-doubt limits, and `shop/` checks timers, compensations, giving up, repeats and commands.
+`outages/` checks that healthy events don't wait for another provider's failures. The planted bugs in each `bugs.py`
+show that these checks can fail.
 """

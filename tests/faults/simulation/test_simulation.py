@@ -10,6 +10,8 @@ from tests.faults.simulation.bugs import COMMAND_BUGS, CONSUMER_BUGS, EFFECT_BUG
 from tests.faults.simulation.commands import CommandSimulation
 from tests.faults.simulation.consumers import ConsumerSimulation
 from tests.faults.simulation.effects import EffectSimulation
+from tests.faults.simulation.outages.bugs import OUTAGE_BUGS
+from tests.faults.simulation.outages.workload import OutageSimulation
 from tests.faults.simulation.scheduler import ViolationError
 from tests.faults.simulation.shop.bugs import SHOP_BUGS
 from tests.faults.simulation.shop.workload import ShopSimulation
@@ -20,9 +22,10 @@ WORKLOADS: Final = {
     CommandSimulation: COMMAND_BUGS,
     ConsumerSimulation: CONSUMER_BUGS,
     ShopSimulation: SHOP_BUGS,
+    OutageSimulation: OUTAGE_BUGS,
 }
 SEEDS: Final = {EffectSimulation: 200, CommandSimulation: 60}
-CONSUMER_SEEDS_MIN: Final = {ConsumerSimulation: 30, ShopSimulation: 20}
+CONSUMER_SEEDS_MIN: Final = {ConsumerSimulation: 30, ShopSimulation: 20, OutageSimulation: 40}
 CONSUMER_SEEDS_MAX: Final = 300
 BUG_SEEDS_MAX: Final = 2_000
 BLOCKS: Final = 4
