@@ -26,7 +26,7 @@ EXCUSED_BY_WORKERS: Final = "histories in which they waited for a worker"
 class Failure(NamedTuple):
     """The step at which an order is failing, and the time of its first failure there."""
 
-    index: int
+    step_index: int
     step: Step
     since: float
 
@@ -65,7 +65,7 @@ class Delays:
     def note_passed(self, order: Order, index: int) -> None:
         """Note that the consumer has gone on to an order's next step, even if this one has failed."""
         failures = self._failures[order.steps[index].provider]
-        if order.stream in failures and failures[order.stream].index == index:
+        if order.stream in failures and failures[order.stream].step_index == index:
             del failures[order.stream]
 
     def check_sleep(self, seconds: float) -> None:
