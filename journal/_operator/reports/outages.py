@@ -37,7 +37,6 @@ _OTHERS_CARRY_ON: Final = "Meanwhile, the other providers carry on."
 _FIX_ADVICE: Final = (
     "Not all of these failures come from a provider, so waiting won't end them. Fix the cause of each error."
 )
-_RESOLVE_ADVICE: Final = "Check with the provider whether each one happened, and record its outcome."
 _AVOID_LIMIT_ADVICE: Final = (
     "To stay below the limit, first set ordered_by to whatever fails together, such as a tenant or an endpoint. "
     "If that isn't enough, raise concurrency. If the consumer calls several providers, name them with provider=."
@@ -82,7 +81,7 @@ class Outages:
         uncertain = {position for position in positions if self._needs_resolution(position)}
         paragraphs = []
         if uncertain:
-            paragraphs.append(f"{self._describe_uncertain(outages, len(uncertain))} {_RESOLVE_ADVICE}")
+            paragraphs.append(self._describe_uncertain(outages, len(uncertain)))
         if not all(_is_provider_failure(self._rows[position]) for position in positions - uncertain):
             paragraphs.append(_FIX_ADVICE)
         if not paragraphs:
@@ -168,7 +167,8 @@ def describe_outage(outage: Outage) -> str:
 
 def describe_outages(status: CursorStatus) -> list[str]:
     """Return a sentence for each of a consumer's outages."""
-    sentences = [f"{describe_outage(outage)}." for outage in status.outages]
+    ending = "." if status.is_running else " (as of the consumer's last run)."
+    sentences = [describe_outage(outage) + ending for outage in status.outages]
     if status.unlisted_outages:
         sentences.append(f"Streams also wait for {format_count(status.unlisted_outages, 'other provider')}.")
     return sentences

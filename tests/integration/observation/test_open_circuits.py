@@ -83,7 +83,7 @@ def test_status_names_the_provider_and_does_not_claim_that_every_stream_waits(ai
 
     output = " ".join(run("status", location).stdout.split())
 
-    assert "Outage: 7 streams wait for provider 'payments', which is at its in-doubt limit." in output
+    assert "Outage: 7 streams wait for provider 'payments', which is at its in-doubt limit (as of" in output
     assert "even for healthy streams" not in output
     (cursor,) = json.loads(run("status", location, "--json").stdout)["cursors"]
     assert cursor["open_circuits"] == [{"provider": "payments", "waiting_groups": 3, "is_at_limit": True}]

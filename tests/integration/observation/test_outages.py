@@ -78,9 +78,10 @@ def test_running_every_offered_command_loses_no_undo(airline: Airline, provider:
             assert [paste(command).exit_code for command in commands] == [0, 0]
         assert airline.j.admin.status().needs_operator
 
+        retry = commands_in(status(airline))[-1]
         del airline.troubles["payments"]
-        paste(commands[-1])
-        airline.wait_for(*names)
+        # An attempt that began during the outage can fail after a retry, and then backs off for another hour.
+        wait_until(lambda: paste(retry) and len(airline.done["release"]) == len(names))
 
     assert sorted(airline.done["release"]) == sorted(names)
 
