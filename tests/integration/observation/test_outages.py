@@ -80,8 +80,13 @@ def test_running_every_offered_command_loses_no_undo(airline: Airline, provider:
 
         retry = commands_in(status(airline))[-1]
         del airline.troubles["payments"]
-        # An attempt that began during the outage can fail after a retry, and then backs off for another hour.
-        wait_until(lambda: paste(retry) and len(airline.done["release"]) == len(names))
+
+        def has_caught_up() -> bool:
+            # An attempt that began during the outage can fail after a retry, and then backs off for another hour.
+            paste(retry)
+            return len(airline.done["release"]) == len(names)
+
+        wait_until(has_caught_up)
 
     assert sorted(airline.done["release"]) == sorted(names)
 
@@ -178,7 +183,11 @@ def test_dead_worker_needs_an_operator_if_untried_events_wait_behind_its_breaker
     assert airline.j.admin.status().needs_operator
 
 
-def test_old_event_needs_an_operator_only_five_minutes_into_an_outage(airline: Airline, clock: ManualClock) -> None:
+def test_old_event_needs_an_operator_only_five_minutes_into_an_outage(
+    airline: Airline, clock: ManualClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # A probe would turn the old event into a failed one, for which its `Retry` decides.
+    monkeypatch.setattr("recovery.scheduling.breaker.Breaker.probe_at", lambda _: float("inf"))
     is_ready = False
     intents = airline.intents
 
@@ -193,7 +202,7 @@ def test_old_event_needs_an_operator_only_five_minutes_into_an_outage(airline: A
         clock.advance(timedelta(hours=3))
         airline.troubles["payments"] = raising(journal.RetryAfter(HOUR))
         airline.book(*passengers(4), steps=["payments"])
-        wait_until(lambda: airline.status().blocked_groups >= 3)
+        wait_until(lambda: airline.status().open_circuits and airline.status().deferred_events == 5)
         is_ready = True
         airline.j.admin.retry_consumer("trips", position=airline.positions["ann"], **BY)
         wait_until(lambda: not airline.status().not_ready and airline.status().deferred_events == 5)
