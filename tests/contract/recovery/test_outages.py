@@ -55,6 +55,11 @@ def test_every_order_is_paid_behind_two_texts_to_a_dead_gateway(
     def count_texts() -> int:
         return len(airline.attempts["first text"]) + len(airline.attempts["second text"])
 
+    def let_texts_pass() -> None:
+        sent = count_texts()
+        airline.book(f"healthy after {sent}", steps=["seats"])
+        wait_until(lambda: count_texts() >= min(sent + 2, 40))
+
     # Leave out the gateway's probes, which would get each order through sooner or later.
     monkeypatch.setattr("recovery.scheduling.providers._Circuit.probe_at", lambda *_, **__: float("inf"))
     everyone = passengers(20)
@@ -62,13 +67,14 @@ def test_every_order_is_paid_behind_two_texts_to_a_dead_gateway(
     for step in ("first text", "second text"):
         airline.options[step] = {"provider": "gateway", "idempotent": False, "on_uncertain": "continue"}
         airline.book(*everyone, steps=[step])
-    airline.book(*everyone, steps=["payments"])
 
     with airline.consumer(concurrency=8, retry=QUICK):
-        wait_until(lambda: len(airline.failed_streams()) >= 8)
-        while (sent := count_texts()) < 40:
-            airline.book(f"healthy after {sent}", steps=["seats"])
-            wait_until(lambda: count_texts() >= min(sent + 2, 40))
+        wait_until(lambda: count_texts() >= 8)
+        for _ in range(2):  # No payment has been ordered yet, whose answer would let more texts pass.
+            let_texts_pass()
+        airline.book(*everyone, steps=["payments"])
+        while count_texts() < 40:
+            let_texts_pass()
         airline.wait_for(*everyone)
 
     assert sorted(airline.done["payments"]) == sorted(everyone)

@@ -31,6 +31,7 @@ class Webhooks:
     def __init__(self, j: journal.Journal) -> None:
         self.lines = 0
         self.is_down = True
+        self.has_unsubscribed = False
         self._journal = j
 
     @contextmanager
@@ -64,10 +65,9 @@ class Webhooks:
     def wait_until_deferred(self, count: int) -> None:
         wait_until(lambda: [each.deferred_events for each in self._journal.admin.consumers()] == [count])
 
-    def recover(self, last: int) -> None:
-        """End the outage, and wait for every event up to a position."""
-        self.is_down = False
-        self._journal.admin.retry_consumer("webhooks", actor="eve", reason="the providers are back")
+    def retry_through(self, last: int) -> None:
+        """Retry the failed events, and wait for every event up to a position."""
+        self._journal.admin.retry_consumer("webhooks", actor="eve", reason="fixed")
         self._journal.wait_for_cursor("webhooks", last, timeout=TIMEOUT_SECONDS)
 
     def _intents(self, event: Committed) -> list[Intent]:
@@ -75,7 +75,11 @@ class Webhooks:
             if self.is_down and event.data != "healthy":
                 raise journal.NotPerformed("refused")
 
-        return [Intent(event.effect_key("send"), send, idempotent="forever", provider=event.data)]
+        def has_unsubscribed() -> bool:
+            return self.has_unsubscribed and event.data != "healthy"
+
+        options: dict[str, Any] = {"idempotent": 3600, "on_uncertain": "stop", "give_up_if": has_unsubscribed}
+        return [Intent(event.effect_key("send"), send, provider=event.data, **options)]
 
 
 @contextmanager
@@ -93,7 +97,8 @@ def test_ten_times_the_backlog_costs_at_most_twelve_times_as_much(streams_per_na
             with webhooks.running():
                 webhooks.wait_until_deferred(count)
                 taking_in = webhooks.lines
-                webhooks.recover(last)
+                webhooks.is_down = False
+                webhooks.retry_through(last)
             return taking_in, webhooks.lines - taking_in
 
     few, many = lines(90), lines(900)
@@ -120,7 +125,8 @@ def test_names_that_have_failed_and_ended_leave_neither_work_nor_memory_behind()
         webhooks.wait_until_deferred(2_000)
         assert count_objects() > objects_before + 2_000
 
-        webhooks.recover(last)
+        webhooks.has_unsubscribed = True  # The events end without an answer that would close their circuits.
+        webhooks.retry_through(last)
 
         assert lines_for_healthy_events() < 1.5 * lines_before
         assert count_objects() < objects_before + 20
