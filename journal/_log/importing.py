@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import Annotated, Any, Final
@@ -58,10 +59,19 @@ def import_events(ctx: Context, hooks: Hooks, events: Iterable[Mapping[str, Any]
 def _convert(fields: object) -> _ImportedEvent:
     if isinstance(fields, Mapping) and "at_ns" in fields:  # A journal has exported the event with `vars`.
         fields = {"at": fields["at_ns"], **fields}
+    if isinstance(fields, Mapping) and isinstance(at := fields.get("at"), str):
+        fields = {**fields, "at": _parse_time(at)}
     if isinstance(fields, Mapping) and isinstance(at := fields.get("at"), datetime):
         # msgspec rejects a subclass, such as pendulum's, so copy the time into a plain `datetime`.
         fields = {**fields, "at": datetime.combine(at, datetime.timetz(at))}
     return msgspec.convert(fields, _ImportedEvent)
+
+
+def _parse_time(text: str) -> datetime:
+    with contextlib.suppress(ValueError):
+        if (at := datetime.fromisoformat(text.strip().upper())).tzinfo is not None:
+            return at
+    raise ValueError(f"at must be an ISO 8601 time with a time zone, such as '2019-05-15T15:20:40Z', not {text!r}")
 
 
 def _encode(hooks: Hooks, row: _ImportedEvent, now: int) -> NewOperation:

@@ -45,6 +45,23 @@ def test_event_keeps_its_time_actor_and_metadata(j: Journal, clock: Clock, at: o
     assert list(j.store.verify()) == []
 
 
+@pytest.mark.parametrize(
+    "at",
+    [
+        "2019-05-15 15:20:40.25+00",
+        "2019-05-15 20:50:40.25+05:30",
+        "2019-05-15T08:20:40,250-0700",
+        "2019-05-15t15:20:40.250000000z",
+        "20190515T152040.25Z",
+        " 2019-05-15T15:20:40.25Z\r",
+    ],
+)
+def test_each_iso_spelling_of_a_time_gives_that_time(j: Journal, at: str) -> None:
+    j.store.import_events([row(1, at=at)])
+
+    assert [event.at_ns for event in j.read()] == [1_557_933_640_250_000_000]
+
+
 def test_repeats_are_skipped_and_reducer_sees_the_rest(open_journal: Open) -> None:
     j = open_journal(state=Reducer(int, operator.add, int))
 
@@ -95,7 +112,10 @@ def test_import_does_not_bring_back_compacted_events(j: Journal) -> None:
         (row(2, at=PAST // 10**3), ValueError, "at must"),
         (row(2, at=2**63), ValueError, "at must"),
         (row(2, at=1.5e18), ValueError, r"\$\.at"),
-        (row(2, at="2019-05-15T15:20:40"), ValueError, r"\$\.at"),
+        (row(2, at="2019-05-15T15:20:40"), ValueError, "with a time zone.*not '2019-05-15T15:20:40'"),
+        (row(2, at="2019-05-15 15:20:40.25"), ValueError, "with a time zone"),
+        (row(2, at="2019-05-15+02:00"), ValueError, "with a time zone"),
+        (row(2, at="05/06/2019 15:20:40+00"), ValueError, "ISO 8601"),
         (row(2, at=datetime.fromisoformat("2019-05-15")), ValueError, r"\$\.at"),
         (row(2, stream=""), ValueError, "stream"),
         (row(2, op_id=2), ValueError, "op_id"),
