@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 import journal
+from journal.cli.demo.deliveries import Delivery, read_deliveries
 from tests.support.cli import run
 
 GOOD = b'{"delivery": "a", "event": "star", "payload": {"n": 1}}\n'
@@ -33,6 +34,23 @@ def test_invalid_line_is_reported_with_its_number(tmp_path: Path, line: bytes) -
 
     assert (result.exit_code, result.stdout) == (2, "")
     assert "line 3: " in result.stderr
+
+
+@pytest.mark.parametrize(
+    "content",
+    [b"\xef\xbb\xbf" + GOOD * 2, GOOD * 2 + b" \n\n", (b"\xef\xbb\xbf" + GOOD) * 2, GOOD.replace(b"\n", b"\r") * 2],
+    ids=["bom", "blank lines", "concatenated", "carriage returns"],
+)
+def test_file_as_an_editor_saves_it_has_the_same_deliveries(tmp_path: Path, content: bytes) -> None:
+    (tmp_path / "input").write_bytes(content)
+
+    assert read_deliveries(tmp_path / "input") == [Delivery("a", "star", {"n": 1})] * 2
+
+
+def test_file_in_another_encoding_is_refused_with_the_cause(tmp_path: Path) -> None:
+    (tmp_path / "input").write_text(GOOD.decode(), encoding="utf-16")
+
+    assert "line 1: this is not UTF-8 text" in run("demo", "--input", tmp_path / "input").stderr
 
 
 @pytest.mark.parametrize("option, message", [("--input", "no deliveries"), ("--keep", "Pass a new directory")])

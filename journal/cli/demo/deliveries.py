@@ -27,7 +27,7 @@ class Delivery(msgspec.Struct, frozen=True):
 
 
 def read_deliveries(path: Path) -> list[Delivery]:
-    """Read deliveries from a JSON Lines file, skipping blank lines.
+    """Read deliveries from a JSON Lines file in UTF-8, skipping blank lines.
 
     Raises:
         ValueError: A line is malformed, is too large, or reuses an ID with different content.
@@ -35,11 +35,12 @@ def read_deliveries(path: Path) -> list[Delivery]:
     """
     seen: dict[str, Delivery] = {}
     deliveries = []
-    for number, line in enumerate(path.read_bytes().split(b"\n"), 1):
-        if not line.strip():
-            continue
+    for number, line in enumerate(path.read_bytes().splitlines(), 1):
         try:
-            deliveries.append(_parse(line, seen))
+            if text := line.decode("utf-8-sig").strip():
+                deliveries.append(_parse(text.encode(), seen))
+        except UnicodeDecodeError as error:
+            raise ValueError(f"{path}, line {number}: this is not UTF-8 text. Save the file as UTF-8.") from error
         except (msgspec.DecodeError, ValueError, ValueRejectedError, RecursionError, OverflowError) as error:
             raise ValueError(f"{path}, line {number}: {error}. Correct or remove the line.") from error
     return deliveries
