@@ -10,15 +10,17 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
-from journal._audit.log_files import PROGRESS_STEP, read_file
+from journal._audit.log_files import PROGRESS_STEP
 from journal._audit.log_lines import is_logged_as
 from journal._audit.log_reader import (
     EVENTS,
     REFERRING_EVENTS,
+    JoinedLinesError,
     Line,
     has_changed_key,
     is_warning,
     parse_line,
+    read_texts,
     shows_info_level,
 )
 from journal._codec.keys import key_text
@@ -178,9 +180,13 @@ class LogAudit:
         self._excused_intents.discard(key)
 
     def _rows(self, path: Path, on_progress: Callable[[int], None]) -> Iterator[tuple[int, bytes]]:
-        for number, text in read_file(path, on_progress):
+        for number, text in read_texts(path, self._journal.journal_id, on_progress):
             try:
                 line = parse_line(text, self._journal.journal_id, str(path), number)
+            except JoinedLinesError:
+                problem = "cannot read this log line; it has several log events, and each needs its own line"
+                self._report_unreadable_line(Discrepancy(None, problem, str(path), number))
+                continue
             except (LookupError, ValueError, RecursionError):
                 problem = "cannot read this log line; it is incomplete or has an unsupported format"
                 self._report_unreadable_line(Discrepancy(None, problem, str(path), number))

@@ -6,6 +6,7 @@ A transport that only adds a prefix or quotes the line needs no reader here, bec
 from __future__ import annotations
 
 import codecs
+import contextlib
 import gzip
 import re
 import zlib
@@ -23,26 +24,6 @@ PROGRESS_STEP: Final = 1_000
 """Lines between updates of the progress bar, which cost about as much as reading a line."""
 _LINE_BYTES_MAX: Final = 16 * 1024 * 1024
 """Far more than the library writes in a line. A small compressed file could otherwise exhaust the memory."""
-
-_GZIP_MAGIC: Final = b"\x1f\x8b"
-_ARCHIVE: Final = re.compile(
-    rb"(?P<gzip>\x1f\x8b\x08)"
-    rb"|(?P<bzip2>BZh[1-9](?:1AY&SY|\x17rE8P))"
-    rb"|(?P<xz>\xfd7zXZ)"
-    rb"|(?P<zstd>\x28\xb5\x2f\xfd|\x50\x2a\x4d\x18)"
-    rb"|(?P<lz4>\x04\x22\x4d\x18|\x02\x21\x4c\x18)"
-    rb"|(?P<lzop>\x89LZO)"
-    rb"|(?P<snappy>\xff\x06\x00\x00sNaPpY)"
-    rb"|(?P<zip>PK\x03\x04)"
-    rb"|(?P<tar>.{256}\x00ustar)",
-    re.DOTALL,
-)
-"""The start of an archive. Several of these formats leave some lines legible, so finding a line proves nothing."""
-_ARCHIVE_SUFFIXES: Final = frozenset({".gz", ".tgz", ".bz2", ".xz", ".zst", ".lz4", ".zip"})
-_SIGNATURE_BYTES_MAX: Final = 10
-"""An archive that is cut off before this length can be recognized only by its name."""
-_BINARY_CONTROL: Final = re.compile(rb"[\x01-\x06\x10-\x19\x1c\x1d\x1f]")
-"""Omits the characters that control a terminal, and NUL, which `copytruncate` and power failures leave in logs."""
 
 _CRI_PREFIX: Final = re.compile(rb"\d{4}-\d\d-\d\dT[\d:.+Z-]++ (?P<stream>stdout|stderr) (?P<tag>[PF])(?: |(?=\r?$))")
 _DOCKER_PART_BYTES: Final = 16 * 1024
@@ -70,17 +51,20 @@ class _DockerEntry(msgspec.Struct, frozen=True):
 
 
 def read_file(path: Path, on_progress: Callable[[int], None]) -> Iterator[tuple[int, str]]:
-    """Yield the numbered lines of a file, which may be gzipped. A split line has the number of its first part.
+    """Yield the numbered lines of a UTF-8 file, which is gzipped if its name ends with `.gz`.
+
+    A split line has the number of its first part.
 
     Raises:
         ValueError: The file cannot be read, or a line is too long. This error can follow the last line.
     """
-    lines = _require_text(_stored_lines(path, on_progress))
+    lines = _stored_lines(path, on_progress)
     for undo_transport in _READERS:
         lines = undo_transport(lines)
     try:
+        # Decode only after joining, because a container runtime can split a line in the middle of a character.
         for number, text in lines:
-            yield number, text.decode(errors="replace")
+            yield number, _decode(number, text)
     except _LongLineError as error:
         raise ValueError(
             f"line {error} of {path} is longer than {_LINE_BYTES_MAX // 2**20} MiB. "
@@ -88,18 +72,19 @@ def read_file(path: Path, on_progress: Callable[[int], None]) -> Iterator[tuple[
         ) from None
     except _UnreadableError as error:
         raise ValueError(f"cannot read {path}: {error}") from None
-    except (OSError, EOFError, zlib.error) as error:
+    except (gzip.BadGzipFile, EOFError, zlib.error) as error:
+        raise ValueError(
+            f"cannot read {path} as gzip: {error}. Pass an intact copy. If it is plain text, remove .gz from its name."
+        ) from error
+    except OSError as error:
         raise ValueError(f"cannot read {path}: {error}. Pass an intact copy or omit the file.") from error
 
 
 def _stored_lines(path: Path, on_progress: Callable[[int], None]) -> _Lines:
-    is_named_as_archive = path.suffix in _ARCHIVE_SUFFIXES and path.is_file()
-    if is_named_as_archive and path.stat().st_size < _SIGNATURE_BYTES_MAX:
-        raise EOFError("the archive is cut off")
-    with path.open("rb") as file:
-        # Peek, because a pipe cannot be rewound.
-        is_gzip = file.peek(len(_GZIP_MAGIC)).startswith(_GZIP_MAGIC)
-        source = gzip.GzipFile(fileobj=file) if is_gzip else file
+    is_gzip = path.suffix.lower() == ".gz"
+    with path.open("rb") as file, gzip.open(file) if is_gzip else file as source:
+        if is_gzip and not file.peek(1):  # `gzip` would take this for an archive of an empty log.
+            raise EOFError("the file is empty")
         read_line = partial(source.readline, _LINE_BYTES_MAX + 1)
         for number, text in enumerate(iter(read_line, b""), 1):
             _check_length(number, text)
@@ -114,24 +99,17 @@ def _check_length(number: int, text: bytes | bytearray) -> None:
         raise _LongLineError(number)
 
 
-def _require_text(lines: _Lines) -> _Lines:
-    """Refuse content in which events would go unnoticed. Check each line, because files may have been concatenated."""
-    has_events = has_controls = has_invalid_bytes = False
-    for number, text in lines:
-        if archive := _ARCHIVE.match(text):
-            raise _UnreadableError(f"it has {archive.lastgroup} data at line {number}; unpack it first")
-        if b"journal_id" in text:
-            has_events = True
-        elif b"journal_id" in text.translate(None, delete=b"\0"):
-            raise _UnreadableError(f"line {number} is in UTF-16 or UTF-32; convert it to UTF-8")
-        if not has_events:
-            has_controls = has_controls or bool(_BINARY_CONTROL.search(text))
-            has_invalid_bytes = has_invalid_bytes or "\ufffd" in text.decode(errors="replace")
-        yield number, text
-    # Invalid bytes alone may be a torn character, or another program's text in Latin-1.
-    is_binary = has_controls and has_invalid_bytes
-    if is_binary and not has_events:
-        raise _UnreadableError("it is not UTF-8 text. Unpack or convert it. If the file isn't a log, leave it out.")
+def _decode(number: int, line: bytes) -> str:
+    """Decode a line as strict UTF-8, so that the events in any other encoding or archive can't go unnoticed."""
+    with contextlib.suppress(UnicodeDecodeError):
+        text = line.decode()
+        # Without a BOM, UTF-16 can be valid UTF-8. NULs alone prove nothing, because `copytruncate` leaves them too.
+        if "\0" not in text or text.replace("\0", "").count("journal_id") == text.count("journal_id"):
+            return text
+    raise _UnreadableError(
+        f"line {number} is not UTF-8 text. Convert the file to UTF-8, or repair the line if only that is damaged. "
+        "If the file is compressed, unpack it, or end its name with .gz if it is gzipped."
+    )
 
 
 def _decode_journald(lines: _Lines) -> _Lines:

@@ -352,7 +352,7 @@ def test_unreadable_log_is_an_error(path: Path, tmp_path: Path, fault: str) -> N
 
     assert (result.exit_code, result.stdout) == (2, "")
     assert f"cannot read {tmp_path / 'log.1.gz'}" in result.stderr
-    assert "omit the file" in result.stderr
+    assert "Pass an intact copy" in result.stderr
 
 
 def test_position_outside_the_journal_is_reported(path: Path, tmp_path: Path) -> None:

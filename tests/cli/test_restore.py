@@ -475,7 +475,7 @@ def test_cut_last_line_causes_only_a_warning(intent: str) -> None:
     "damage, message",
     [
         (lambda line, _: gzip.compress(line)[:-9], "cannot read bad.log"),
-        (lambda line, _: bytes(range(256)), "bad.log: it is not UTF-8 text"),
+        (lambda line, _: bytes(range(256)), "bad.log: line 2 is not UTF-8 text"),
         (lambda line, own_id: line.replace(own_id, b"0" * 32), "bad.log has no lines of journal"),
         (lambda line, _: line.partition(b"mail-17")[0] + b"mail-1\n", "line 1 of bad.log"),
         (lambda line, _: line.replace(b"key", b"other"), "line 1 of bad.log"),
@@ -520,9 +520,9 @@ LINE_BYTES_MAX = 16 * 2**20
 
 @pytest.mark.slow
 @pytest.mark.parametrize("live", ["text"], indirect=True)
-@pytest.mark.parametrize("open_file", [open, gzip.open], ids=["plain", "gzip"])
-def test_line_of_over_16_mib_is_refused_without_being_loaded(intent: str, open_file: Callable[..., Any]) -> None:
-    with open_file(LOG, "wb") as file:
+@pytest.mark.parametrize("name", ["long.log", "long.gz"])
+def test_line_of_over_16_mib_is_refused_without_being_loaded(intent: str, name: str) -> None:
+    with (gzip.open if name.endswith(".gz") else open)(name, "wb") as file:
         file.write(intent.encode())
         file.write(bytes(LINE_BYTES_MAX) + b"\n")
         file.write(bytes(6 * LINE_BYTES_MAX))
@@ -530,12 +530,12 @@ def test_line_of_over_16_mib_is_refused_without_being_loaded(intent: str, open_f
     for command in [(*CONFIRM, "--logs"), (*CONFIRM, "--dry-run", "--logs"), ("audit", "logs", "copy")]:
         tracemalloc.start()
         try:
-            result = run(*command, LOG)
+            result = run(*command, name)
             peak_bytes = tracemalloc.get_traced_memory()[1]
         finally:
             tracemalloc.stop()
         assert result.exit_code == 2
-        assert "line 3 of old.log is longer than 16 MiB. Shorten it" in result.stderr
+        assert f"line 3 of {name} is longer than 16 MiB. Shorten it" in result.stderr
         assert peak_bytes < 6 * LINE_BYTES_MAX
     assert not is_confirmed()
 

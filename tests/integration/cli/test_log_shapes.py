@@ -24,7 +24,7 @@ from structlog.stdlib import ExtraAdder, ProcessorFormatter
 from uvicorn.logging import DefaultFormatter
 
 import journal
-from tests.support.cli import audit_findings, fill, not_found, run
+from tests.support.cli import audit_findings, fill, not_found, run, run_json
 from tests.support.threads import wait_until
 
 
@@ -225,9 +225,10 @@ def lose_mail(directory: Path, shape: str) -> list[str]:
 @pytest.mark.parametrize("shape", LOGGERS)
 def test_compressed_log_of_each_transport_protects_an_effect(tmp_path: Path, shape: str) -> None:
     for log in kept_logs(tmp_path, lose_mail(tmp_path, shape)):
-        log.write_bytes(gzip.compress(log.read_bytes()))
+        compressed = log.with_suffix(".gz")
+        compressed.write_bytes(gzip.compress(log.read_bytes()))
         with journal.open(shutil.copytree(tmp_path / "backup", f"{log}.journal"), grace=0) as j:
-            j.admin.confirm_restored(logs=[log], actor="ann", reason="restored")
+            j.admin.confirm_restored(logs=[compressed], actor="ann", reason="restored")
             assert isinstance(j.effect(KEY, run=lambda: "sent again"), journal.Uncertain)
 
 
@@ -258,6 +259,20 @@ def test_key_with_control_characters_survives_each_format(tmp_path: Path, shape:
             j.admin.confirm_restored(logs=[log], actor="ann", reason="restored")
             for key in CONTROL_KEYS:
                 assert isinstance(j.effect(key, run=lambda: "sent again"), journal.Uncertain)
+
+
+@pytest.mark.parametrize("shape", LOGGERS)
+def test_lost_event_with_awkward_names_matches_its_digest(tmp_path: Path, shape: str) -> None:
+    file = io.StringIO()
+    names = ["zoë", "7", "None", "a b=c", "o'neil", 'say "hi"', "C:\\new", "C:\\old files", "a\nb", "a\tb", " a "]
+    with journal.open(tmp_path / "journal", create=True, logger=LOGGERS[shape](file)) as j:
+        j.store.backup(tmp_path / "backup")
+        for name in names:
+            j.append(name, 1, op_id=name)
+
+    for log in kept_logs(tmp_path, lines_of(file)):
+        *losses, _ = run_json("store", "confirm-restored", tmp_path / "backup", "--dry-run", "--logs", log)
+        assert {loss["name"] for loss in losses} >= set(names)
 
 
 def as_csv(lines: list[str]) -> str:
