@@ -41,7 +41,12 @@ def read_deliveries(path: Path) -> list[Delivery]:
                 deliveries.append(_parse(text.encode(), seen))
         except UnicodeDecodeError as error:
             raise ValueError(f"{path}, line {number}: this is not UTF-8 text. Save the file as UTF-8.") from error
-        except (msgspec.DecodeError, ValueError, ValueRejectedError, RecursionError, OverflowError) as error:
+        except msgspec.DecodeError as error:
+            raise ValueError(
+                f"{path}, line {number}: {error}. Each line must be one JSON object with `delivery`, `event` and "
+                "`payload`. Correct or remove the line."
+            ) from error
+        except (ValueError, ValueRejectedError, RecursionError, OverflowError) as error:
             raise ValueError(f"{path}, line {number}: {error}. Correct or remove the line.") from error
     return deliveries
 
