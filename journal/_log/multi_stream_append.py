@@ -10,7 +10,7 @@ from journal._codec.keys import check_name
 from journal._log.append import commit_operations, encode_operation
 from journal._log.hooks import Hooks
 from journal._log.metadata import encode_metadata
-from journal._log.new_operation import NewOperation
+from journal._log.new_operation import NewOperation, WriteSize
 from journal._primitives.requests import Context, Steps
 from journal._primitives.validation import check_int, check_iterable, check_stream
 from journal._support.sizes import ACTOR_BYTES_MAX, OP_ID_BYTES_MAX
@@ -44,6 +44,7 @@ def _check_expected(expected: Mapping[str, int] | None) -> dict[str, int]:
 def _encode(hooks: Hooks, triples: object, actor: str, metadata: bytes) -> list[NewOperation]:
     """Return the events in order."""
     operations: dict[tuple[str, str], NewOperation] = {}
+    size = WriteSize(len(actor) + len(metadata))
     for index, triple in enumerate(check_iterable(triples, "operations")):
         if not isinstance(triple, tuple | list) or len(triple) != 3:
             raise TypeError(f"operations must be triples of stream, op_id and event, but item {index} is not")
@@ -53,6 +54,7 @@ def _encode(hooks: Hooks, triples: object, actor: str, metadata: bytes) -> list[
         if (stream, op_id) in operations:
             raise ValueError(f"the ID {op_id!r} appears twice for stream {stream!r}. Give each event its own ID.")
         draft = encode_operation(hooks.schema, stream, op_id, value)
+        size.add(stream, op_id, draft[0])
         operations[stream, op_id] = NewOperation(
             stream=stream,
             op_id=op_id,

@@ -30,6 +30,7 @@ SAME_IN_BOTH_APIS = (
     "maintenance/test_resolve_clear.py",
     "recovery/test_stream_repairs.py",
     "test_arguments.py",
+    "test_oversized_input.py",
     "test_values.py",
     # The store decides these.
     "test_corruption.py",

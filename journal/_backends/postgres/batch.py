@@ -28,10 +28,8 @@ from journal._storage import (
     in_key_order,
     key_range,
 )
+from journal._support.sizes import WRITE_BYTES_MAX
 from journal.errors import CorruptRecordError
-
-_WRITE_BYTES_MAX: Final = 100_000_000
-"""The server holds several copies of a write in memory, and limits a value to 1 GB."""
 
 Result = Receipt | Conflict | CorruptRecordError | Literal["retry", "retired"]
 
@@ -81,7 +79,7 @@ class PostgresBatch(msgspec.Struct):
         rewrites = _encode_rewrites(plan) if plan else b""
         values = [value for _, value in write.rows if value]
         size = sum(map(len, [*bodies, *values, rewrites]))
-        if size > _WRITE_BYTES_MAX:
+        if size > WRITE_BYTES_MAX:
             raise WriteTooLargeError("a write to PostgreSQL is limited to 100 MB. Split it into parts")
 
         number = self._count
