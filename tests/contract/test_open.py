@@ -52,6 +52,19 @@ def test_journal_is_a_context_manager(path: Path) -> None:
 
 
 @pytest.mark.lmdb
+@pytest.mark.parametrize("spelling", ["{}\r", "{}\n", "{} ", " {}", "{}\r/journal"])
+def test_path_with_stray_whitespace_creates_no_journal(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, spelling: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+
+    with pytest.raises(ValueError, match="carriage return, or starts or ends with whitespace"):
+        journal.open(spelling.format("shop"), create=True)
+
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.lmdb
 def test_options_are_keyword_only(path: Path) -> None:
     with pytest.raises(TypeError):
         journal.open(path, int)  # type: ignore[call-arg]  # deliberately invalid
