@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import aiosqlite
 import psycopg
 import pytest
 import sqlalchemy
@@ -522,3 +523,21 @@ def test_invalid_argument_is_not_an_unknown_outcome(j: Journal, on_sqlite: Datab
     j.effect("pay", run=lambda: pay({}))
 
     assert on_sqlite.payments() == 1
+
+
+@pytest.mark.parametrize("client", [with_sqlite3, *SQLALCHEMY])
+def test_old_sqlite_is_refused_with_the_version_that_is_needed(
+    tmp_path: Path, on_sqlite: Database, client: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pay = payer(tmp_path / "journal", client, on_sqlite)
+
+    def set_version(*version: int) -> None:
+        for module in (sqlite3, sqlite3.dbapi2, aiosqlite):
+            monkeypatch.setattr(module, "sqlite_version_info", version)
+
+    set_version(3, 34, 1)
+    with pytest.raises(ValueError, match=r"SQLite 3\.34\.1.*needs 3\.35 or later"):
+        pay(1, unused())
+    set_version(3, 35, 0)
+
+    assert (pay(1, lambda: "paid"), on_sqlite.payments()) == ("paid", 1)
