@@ -50,6 +50,7 @@ OPTIONAL_REQUIREMENTS = {
     "network file system",
     "pid namespaces",
     "promtool",
+    "recent postgres",
     "redis",
     "root",
     "strace",

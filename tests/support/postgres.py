@@ -51,9 +51,9 @@ def unprivileged() -> dict[str, Any]:
     return {"user": user.pw_uid, "group": user.pw_gid, "extra_groups": [], "cwd": "/"} if os.geteuid() == 0 else {}
 
 
-def run(program: str, *arguments: object) -> str:
+def run(program: str, *arguments: object, installation: Path | None = None) -> str:
     """Run a program as the user of the servers, and return its output."""
-    command = [shutil.which(program, path=programs()) or program, *map(str, arguments)]
+    command = [shutil.which(program, path=installation or programs()) or program, *map(str, arguments)]
     done = subprocess.run(command, capture_output=True, text=True, check=False, **unprivileged())
     assert done.returncode == 0, done.stdout + done.stderr
     return str(done.stdout)
@@ -115,18 +115,23 @@ def locked(name: str) -> Iterator[Path]:
 
 
 class Cluster:
-    """A private server. The superuser `postgres` needs no password; other roles do."""
+    """A private server. The superuser `postgres` needs no password; other roles do.
 
-    def __init__(self, standby_of: "Cluster | None" = None) -> None:
+    `installation` is the directory of another version's programs.
+    """
+
+    def __init__(self, standby_of: "Cluster | None" = None, installation: Path | None = None) -> None:
+        self._installation = installation
         self.directory = Path(os.environ[ROOT_VARIABLE], secrets.token_hex(4))
         self.port = free_port()
         self.url = f"postgresql://postgres@127.0.0.1:{self.port}/postgres"
         if standby_of is not None:
             run("pg_basebackup", "-d", standby_of.url, "-D", self.directory, "-R", "--checkpoint=fast", "--no-sync")
             return
-        with locked("template") as template:
+        with locked("other-template" if installation else "template") as template:
             if not template.exists():
-                run("initdb", template, "-U", "postgres", "-E", "UTF8", "--no-locale", "--no-sync", "--wal-segsize=1")
+                options = ("-U", "postgres", "-E", "UTF8", "--no-locale", "--no-sync", "--wal-segsize=1")
+                run("initdb", template, *options, installation=installation)
                 rules = "host all,replication postgres 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 scram-sha-256\n"
                 (template / "pg_hba.conf").write_text(rules)
         run("cp", "-a", template, self.directory)
@@ -135,7 +140,15 @@ class Cluster:
         """Start the server. Settings stay in effect for later starts, apart from those in `SETTINGS`."""
         with (self.directory / "postgresql.conf").open("a") as file:
             file.writelines(f"{k} = '{v}'\n" for k, v in {**SETTINGS, "port": self.port, **settings}.items())
-        run("pg_ctl", "start", "-D", self.directory, "-l", self.directory / "server.log")
+        run(
+            "pg_ctl",
+            "start",
+            "-D",
+            self.directory,
+            "-l",
+            self.directory / "server.log",
+            installation=self._installation,
+        )
 
     def stop(self, mode: str = "immediate") -> None:
         """Stop the server if it is running. The default mode is a crash."""
@@ -155,8 +168,8 @@ def new_cluster() -> Iterator[Callable[..., Cluster]]:
     """Return a function that starts a private cluster with the given settings."""
     with contextlib.ExitStack() as stack:
 
-        def start(standby_of: Cluster | None = None, **settings: object) -> Cluster:
-            cluster = Cluster(standby_of)
+        def start(standby_of: Cluster | None = None, installation: Path | None = None, **settings: object) -> Cluster:
+            cluster = Cluster(standby_of, installation)
             stack.callback(shutil.rmtree, cluster.directory)
             stack.callback(cluster.stop)
             cluster.start(**settings)

@@ -2,6 +2,7 @@
 
 import os
 import shutil
+from pathlib import Path
 from typing import NoReturn
 
 import pytest
@@ -15,6 +16,12 @@ def redis_server() -> str:
 def temporal() -> str:
     """Return the path of Temporal's command, which contains its development server."""
     return shutil.which("temporal") or _missing("`temporal` is not on PATH; conda-forge has it as temporalio-cli")
+
+
+def recent_postgres() -> Path:
+    """Return the directory of the programs of PostgreSQL 17 or later."""
+    directory = os.environ.get("JOURNAL_TEST_RECENT_POSTGRES")
+    return Path(directory or _missing("set JOURNAL_TEST_RECENT_POSTGRES to the bin directory of PostgreSQL 17+"))
 
 
 def logrotate() -> str:

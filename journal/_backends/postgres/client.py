@@ -35,6 +35,15 @@ SELECT set_config('bytea_output', 'hex', true), set_config('enable_seqscan', 'of
 
 The default search path can hold other roles' functions. `sql/reads.sql` explains the planner settings.
 """
+NO_TIME_LIMITS: Final = """SET LOCAL statement_timeout = 0;
+SELECT set_config('transaction_timeout', '0', true) WHERE current_setting('transaction_timeout', true) IS NOT NULL;"""
+"""Lifts a role's time limits for one long transaction. `transaction_timeout` exists from PostgreSQL 17."""
+_STANDBY_WARNING_SOURCES: Final = ("syncrep.c", None)
+"""Identifies the warning that a commit's wait for a synchronous standby was cancelled.
+
+Its text may be translated, and it shares its SQLSTATE with warnings that don't concern the commit, such as that of
+wraparound. If a proxy has removed a warning's source, it could be this one.
+"""
 _PAUSE_SECONDS_MAX: Final = 0.5
 """The longest pause between retries, and so the longest delay after the server has come back."""
 
@@ -49,7 +58,7 @@ LOCK_TIMEOUT: Final = "55P03"
 DISK_FULL: Final = "53100"
 NO_PRIVILEGE: Final = "42501"
 NO_SCHEMA: Final = "3F000"
-_TRANSIENT: Final = ("08", "25006", "40", "53200", "53300", LOCK_TIMEOUT, "57")
+_TRANSIENT: Final = ("08", "25006", "25P04", "40", "53200", "53300", LOCK_TIMEOUT, "57")
 
 _connections: Final[weakref.WeakSet[Connection]] = weakref.WeakSet()
 
@@ -74,9 +83,11 @@ class Connection:
         connection.commit()  # a factory may have run SET ROLE
         self._pgconn = connection.pgconn
         self._pgconn.nonblocking = 1
-        notices: list[tuple[str | None, str | None]] = []
+        notices: list[tuple[str | None, str | None, str | None]] = []
         self._notices = notices
-        connection.add_notice_handler(lambda note: notices.append((note.severity_nonlocalized, note.message_primary)))
+        connection.add_notice_handler(
+            lambda note: notices.append((note.severity_nonlocalized, note.source_file, note.message_primary))
+        )
         _connections.add(self)
 
     def execute(self, sql: str, parameters: Sequence[bytes] | None = (), seconds: float = MAINTENANCE_SECONDS) -> bytes:
@@ -108,8 +119,8 @@ class Connection:
                     raise StatementError(code or CONNECTION_LOST, text or "the connection was lost", context)
         except psycopg.OperationalError as error:
             raise StatementError(CONNECTION_LOST, str(error)) from None
-        for severity, message in self._notices:
-            if severity == "WARNING" and sql.startswith("CALL"):  # such as a cancelled wait for a synchronous standby
+        for severity, source_file, message in self._notices:
+            if severity == "WARNING" and source_file in _STANDBY_WARNING_SOURCES and sql.startswith("CALL"):
                 raise StatementError(CONNECTION_LOST, f"the commit was not confirmed: {message}")
         return (result.get_value(0, 0) or b"") if result is not None and result.ntuples else b""
 

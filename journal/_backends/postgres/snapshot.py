@@ -10,7 +10,7 @@ import msgspec
 
 from journal._backends.lmdb import format as lmdb_format
 from journal._backends.postgres.binary import pack_bigint, to_array
-from journal._backends.postgres.client import LOCAL_SETTINGS, Connection
+from journal._backends.postgres.client import LOCAL_SETTINGS, NO_TIME_LIMITS, Connection
 from journal._backends.postgres.format import from_hex, log_columns, unpack
 from journal._backends.postgres.reader import HEAD_QUERY, QueryReader, encode_query
 from journal._backends.postgres.session import READ, READ_UNCONFIRMED, ServerSession, Witness, decode_reply
@@ -49,8 +49,8 @@ def open_snapshot(session: ServerSession) -> Iterator[TransactionReader]:
     session.run(READ, [HEAD_QUERY])  # Lost history cannot be marked from inside the snapshot.
     with session.client.public_errors(), contextlib.closing(session.client.connect()) as connection:
         connection.execute(
-            f"BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; {LOCAL_SETTINGS} "
-            "SET LOCAL statement_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = '10min'; SELECT 1",
+            f"BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; {LOCAL_SETTINGS} {NO_TIME_LIMITS} "
+            "SET LOCAL idle_in_transaction_session_timeout = '10min'; SELECT 1",
             None,
         )
         snapshot = TransactionReader(connection, session.witness)

@@ -13,6 +13,8 @@ from psycopg.conninfo import conninfo_to_dict
 
 FAILOVER_MODES: Final = ("detect", "lossless", "unchecked")
 FSYNC_MODES: Final = ("required", "unchecked")
+_SERVER_LISTS: Final = ("host", "hostaddr", "port")
+"""The parameters that can list several servers. If one is repeated, libpq uses only its last value."""
 _SHOWN_PARAMETERS: Final[tuple[str, ...]] = (
     "user",
     "hostaddr",
@@ -49,12 +51,17 @@ class Address:
 
     def without_secrets(self) -> str:
         """Return `location` with the user, and with the options that decide how to connect."""
-        shown = {name: self.parameters[name] for name in _SHOWN_PARAMETERS if name in self.parameters}
+        in_location = _locating_parameters(self.parameters)
+        shown = {
+            name: self.parameters[name]
+            for name in _SHOWN_PARAMETERS
+            if name in self.parameters and name not in in_location
+        }
         if self.failover != "detect":
             shown["failover"] = self.failover
         if self.fsync != "required":
             shown["fsync"] = self.fsync
-        return self.location + "".join(f"&{name}={quote(value, safe='')}" for name, value in shown.items())
+        return self.location + _more_query(shown)
 
     def qualify(self, sql: str) -> str:
         """Replace `:schema` with the quoted name of the schema."""
@@ -67,12 +74,19 @@ def parse_url(url: str) -> Address:
     Raises:
         ValueError: The URL or an option is invalid, or an option has two different values.
     """
+    if "\r" in url or "\n" in url:
+        raise ValueError("the URL contains a line break. Remove it, and check the file that the URL came from")
     rest = url.partition("://")[2]
     base, _, query = rest.partition("?")
     options: dict[str, str] = {}
     others = []
     for item in filter(None, query.split("&")):
         name, _, value = item.partition("=")
+        if name in _SERVER_LISTS and options.setdefault(name, unquote(value)) != unquote(value):
+            raise ValueError(
+                f"the URL has two different values for {name}, and only the last would be used. "
+                "To list several servers, separate them with commas, as in postgresql://db1:5432,db2:5432/shop"
+            )
         if name not in ("schema", "failover", "fsync"):
             others.append(item)
         elif name in options and options[name] != unquote(value):
@@ -109,4 +123,17 @@ def parse_url(url: str) -> Address:
         for host, port in zip(hosts, ports * len(hosts), strict=False)
     )
     location = f"postgresql://{servers}/{quote(parameters.get('dbname', ''))}?schema={schema}"
+    location += _more_query(_locating_parameters(parameters))
     return Address(location=location, schema=schema, failover=failover, fsync=fsync, parameters=parameters)
+
+
+def _locating_parameters(parameters: dict[str, Any]) -> dict[str, str]:
+    """Return the parameters that choose the database, apart from `host`, `port` and `dbname`."""
+    names = ["service", "hostaddr"]
+    if "dbname" not in parameters:  # It defaults to the name of the user.
+        names.append("user")
+    return {name: parameters[name] for name in names if name in parameters}
+
+
+def _more_query(parameters: dict[str, str]) -> str:
+    return "".join(f"&{name}={quote(value, safe='')}" for name, value in parameters.items())

@@ -302,7 +302,7 @@ def _may_be_from_notice(error: StatementError) -> bool:
     """Return whether the procedure raised an error after applying the batch, and kept its connection."""
     if _is_before_commit(error):
         return False
-    return "commit_v6" in error.context and not error.code.startswith(("08", "57P"))
+    return "commit_v6" in error.context and not error.code.startswith(("08", "25P04", "57P"))
 
 
 def _has_appended(entry: _Entry) -> bool:

@@ -3,13 +3,8 @@
 The WAL writer is suspended, so only a barrier flushes. The controls remove a barrier and must lose the commit.
 """
 
-import contextlib
-import os
-import signal
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -18,15 +13,15 @@ from journal import Accepted, Journal, SequenceConflictError
 from journal._runtime.handle import import_postgres
 from journal.errors import JournalUnavailableError
 from tests.faults.postgres.audit import IS_FULL, Open
+from tests.faults.postgres.crashes import crash_afterwards
 from tests.support.journals import leave_open, sum_reducer
 from tests.support.network import Proxy, Stall
-from tests.support.postgres import Cluster, connect, sql, wait_for_row
+from tests.support.postgres import Cluster, sql
 from tests.support.provider import FileProvider
 from tests.support.stubs import unused
-from tests.support.threads import BackgroundCall, BlockingStub, wait_for, wait_until
+from tests.support.threads import BackgroundCall, BlockingStub, wait_for
 
 Call = Callable[[Journal, str], Any]
-WAL_WRITER = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'walwriter'"
 
 
 def append(j: Journal, name: str) -> Any:
@@ -92,26 +87,6 @@ def unflushed_url(cluster: Cluster) -> str:
     barrier, check = "IF response.needs_barrier", "ASSERT current_setting('application_name') <> 'unflushed';"
     edit_procedure(cluster, "commit_v6", barrier, f"{check} {barrier}")
     return f"{cluster.url}?application_name=unflushed"
-
-
-@contextlib.contextmanager
-def crash_afterwards(cluster: Cluster) -> Iterator[None]:
-    """Suspend the WAL writer, and kill it after the block. The server then discards its memory and recovers."""
-    (pid,) = wait_for_row(cluster.url, WAL_WRITER)
-    with connect(cluster.url, autocommit=True) as connection:
-        connection.execute("CHECKPOINT")
-        while True:  # It must not be suspended while it holds a lock.
-            os.kill(pid, signal.SIGSTOP)
-            wait_until(lambda: ") T " in Path(f"/proc/{pid}/stat").read_text())
-            if connection.execute(f"{WAL_WRITER} AND wait_event = 'WalWriterMain'").fetchall():
-                break
-            os.kill(pid, signal.SIGCONT)
-            time.sleep(0.01)
-    try:
-        yield
-    finally:
-        os.kill(pid, signal.SIGKILL)
-    wait_for_row(cluster.url, f"{WAL_WRITER} AND pid <> {pid}")
 
 
 @pytest.mark.parametrize("has_barrier", [True, False], ids=["intact", "control"])

@@ -56,6 +56,28 @@ def test_invalid_option_is_rejected(query: str, message: str) -> None:
     assert_rejected(f"postgresql://u:{PASSWORD}@h/d{query}", ValueError, message)
 
 
+@pytest.mark.parametrize(
+    "query", ["host=localhost&host=127.0.0.1", "hostaddr=127.0.0.1&hostaddr=::1", "port={port}&port=0{port}"]
+)
+def test_repeated_server_is_rejected_with_the_form_that_lists_several(query: str) -> None:
+    port = free_port()
+    url = f"postgresql://u:{PASSWORD}@127.0.0.1:{port}/d?{query.format(port=port)}"
+
+    assert_rejected(url, ValueError, "separate them with commas")
+
+
+def test_servers_with_commas_are_tried_in_turn(postgres_url: str) -> None:
+    with connect(postgres_url) as connection:
+        host, port = connection.info.host, connection.info.port
+
+    with journal.open(f"{postgres_url}&host=127.0.0.1,{host}&port={free_port()},{port}", create=True) as j:
+        assert j.append("s", 1, op_id="1").sequence == 1
+
+
+def test_url_with_a_line_break_is_rejected() -> None:
+    assert_rejected(f"postgresql://u:{PASSWORD}@127.0.0.1:{free_port()}/d\r", ValueError, "line break")
+
+
 def test_connect_needs_a_url(tmp_path: Path) -> None:
     assert_rejected(str(tmp_path), ValueError, "needs a postgresql://", create=True, connect=list)
     assert list(tmp_path.iterdir()) == []
