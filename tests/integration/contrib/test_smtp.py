@@ -9,7 +9,7 @@ import socket
 import sqlite3
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from email.message import EmailMessage
+from email.message import EmailMessage, Message
 from functools import partial
 from typing import Any
 
@@ -262,6 +262,111 @@ def test_message_needs_a_sender_and_one_recipient(send: Send, server: Server, he
         send(new_message(**headers))
 
     assert server.envelopes == []
+
+
+def mail_twice(j: Journal, server: Server, first: Message) -> str | None:
+    """Send a message and then an ordinary one, and return the first one's error if it has failed permanently."""
+    messages = [first, new_message(To="next@example.org")]
+    j.append_all("mails", [("first", 0), ("next", 1)])
+
+    def intents(event: Committed) -> list[Intent]:
+        run = partial(smtp.send, server.connect, messages[event.data])
+        return [Intent(event.op_id, run, idempotent=False, permanent=REFUSALS)]
+
+    assert j.recover(0, intents=intents).stopped is None
+    assert server.envelopes.pop().rcpt_tos == ["next@example.org"]
+    record = j.get_effect("first")
+    assert record is not None
+    return record.error
+
+
+def message_of(kind: type[Message], **headers: str) -> Message:
+    message = kind()
+    for name, value in ({"From": "shop@example.org", "To": "ann@example.org"} | headers).items():
+        message[name] = value
+    message["X-Last"] = "intact"
+    message.set_payload("Thanks")
+    return message
+
+
+with_each_message_class = pytest.mark.parametrize("kind", [EmailMessage, Message])
+
+
+@with_each_message_class
+@pytest.mark.parametrize(
+    "to",
+    [
+        "ann@example.com; bob@example.com",
+        "ann@example.com bob@example.com",
+        "ann@example.com, bob@example.com",
+        "Doe, Jane <jane@example.com>",
+        "Ann <ann@example.com> Bob <bob@example.com>",
+        "ann@example.com@example.org",
+        "<>",
+        "",
+    ],
+)
+def test_awkward_recipients_fail_only_their_own_mail(j: Journal, server: Server, kind: type[Message], to: str) -> None:
+    error = mail_twice(j, server, message_of(kind, To=to))
+
+    assert str(error).startswith("RecipientRefused: ")
+    assert server.envelopes == []
+
+
+@with_each_message_class
+@pytest.mark.parametrize(
+    "headers, recipient",
+    [
+        ({"To": '"Doe, Jane" <jane@example.com>'}, "jane@example.com"),
+        ({"To": "J. Doe <jane+shop@example.com> (home)"}, "jane+shop@example.com"),
+        ({"To": "=?utf-8?q?D=C3=B6e=2C_Jane?= <jane@example.com>"}, "jane@example.com"),
+        ({"To": "undisclosed-recipients:;", "Bcc": "jane@example.com"}, "jane@example.com"),
+        ({"To": "postmaster"}, "postmaster"),
+        ({"Subject": "Grüße, and a subject that has to be folded " * 5}, "ann@example.org"),
+    ],
+)
+def test_unusual_but_valid_headers_are_sent(
+    j: Journal, server: Server, kind: type[Message], headers: dict[str, str], recipient: str
+) -> None:
+    assert mail_twice(j, server, message_of(kind, **headers)) is None
+    assert [envelope.rcpt_tos for envelope in server.envelopes] == [[recipient]]
+
+
+@with_each_message_class
+@pytest.mark.parametrize("name", ["Subject", "X-Order", "Reply-To"])
+@pytest.mark.parametrize("ending", ["\n", "\r\n", "\r", " =?utf-8?q?=0A=0Amore?="], ids=repr)
+def test_line_break_never_damages_the_later_headers(
+    j: Journal, server: Server, kind: type[Message], name: str, ending: str
+) -> None:
+    message = message_of(kind)
+    del message["X-Last"]
+    with contextlib.suppress(ValueError):  # Some versions of Python refuse some of these values themselves.
+        message[name] = f"help@example.org{ending}"
+    message["X-Last"] = "intact"
+
+    if error := mail_twice(j, server, message):
+        assert f"the header {name!r} has a line break" in error
+        assert server.envelopes == []
+    else:
+        [received] = server.messages()
+        assert (received["X-Last"], received.get_payload()) == ("intact", "Thanks\r\n")
+
+
+def test_line_break_in_the_header_of_an_attachment_is_refused(j: Journal, server: Server) -> None:
+    message = new_message()
+    message.add_attachment("total: 12", filename="invoice.txt")
+    next(message.iter_attachments()).set_raw("Content-Description", "Invoice\n\nof May")
+
+    assert "the header 'Content-Description' has a line break" in str(mail_twice(j, server, message))
+
+
+def test_line_break_in_the_sender_is_not_permanent(send: Send) -> None:
+    message = new_message(From="")
+    message.set_raw("From", "shop@example.org\nX-Other: 1")
+
+    with pytest.raises(NotPerformed, match="the header 'From' has a line break") as raised:
+        send(message)
+    assert raised.type is NotPerformed
 
 
 @pytest.mark.parametrize(
