@@ -11,7 +11,7 @@ from typing import Final
 
 from journal import Intent, NotPerformed
 from journal._effects.options import options_of
-from journal._support.marks import SHREDDED, has_mark
+from journal._support.marks import SHREDDED, WRAPPER, has_mark
 
 _BUGS: Final = (AttributeError, LookupError, NameError, TypeError)
 
@@ -20,6 +20,9 @@ def find_bug(error: BaseException, intent: Intent) -> BaseException | None:
     """Return the bug behind an exception from one of an intent's functions, or `None` if it's an ordinary failure."""
     options = options_of(intent)
     declared: tuple[type[Exception], ...] = (NotPerformed, *options.permanent, *options.not_performed)
+    # It's our helper that has made this a `NotPerformed`, so the application hasn't declared that it expects the cause.
+    while isinstance(error, NotPerformed) and has_mark(error, WRAPPER) and error.__cause__ is not None:
+        error = error.__cause__
     return _find_assertion(error, declared) or _find_crash(error, declared)
 
 

@@ -3,14 +3,16 @@
 import asyncio
 from collections.abc import Callable
 from datetime import timedelta
+from email import message_from_string
 from typing import Any
 
 import httpx
 import pytest
 
 from journal import AsyncJournal, Intent, Journal, NotPerformed
-from journal.contrib import http
+from journal.contrib import http, smtp
 from journal.testing import AsyncWork, Work, explore
+from tests.support.postgres import free_port
 from tests.support.stubs import raising
 
 CONTINUES: dict[str, Any] = {"idempotent": False, "on_uncertain": "continue"}
@@ -74,6 +76,33 @@ def test_crash_in_a_mock_transport_fails() -> None:
 
         with pytest.raises(AssertionError, match=r"^KeyError: 'to'"):
             explore_mail(lambda: http.send(client, request).status_code, **CONTINUES)
+
+
+@pytest.mark.parametrize("bug", [AssertionError, AttributeError])
+def test_bug_that_the_mail_helper_wraps_fails(bug: type[Exception]) -> None:
+    message = message_from_string("From: shop@example.org\nTo: ann@example.org\n\nThanks")
+
+    with pytest.raises(AssertionError, match="too late") as failure:
+        explore_mail(lambda: smtp.send(raising(bug("too late")), message), **GIVES_UP)
+
+    assert type(failure.value.__cause__) is bug
+
+
+def test_outage_that_the_mail_helper_wraps_passes() -> None:
+    message = message_from_string("From: shop@example.org\nTo: ann@example.org\n\nThanks")
+
+    explore_mail(lambda: smtp.send(raising(ConnectionRefusedError()), message), **GIVES_UP)
+
+
+def test_assertion_that_the_http_helper_wraps_fails() -> None:
+    def refuse(request: httpx.Request) -> None:
+        raise httpx.ConnectError("no route", request=request) from AssertionError("too late")
+
+    with httpx.Client(trust_env=False, event_hooks={"request": [refuse]}) as client:
+        request = client.build_request("POST", f"http://127.0.0.1:{free_port()}")
+
+        with pytest.raises(AssertionError, match=r"^too late"):
+            explore_mail(lambda: http.send(client, request).status_code, **GIVES_UP)
 
 
 def test_crash_in_a_task_group_of_an_async_effect_fails() -> None:
