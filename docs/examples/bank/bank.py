@@ -92,7 +92,8 @@ def mail(event: Committed, address: str, subject: str, text: str) -> Intent:
     message["To"] = address
     message["Subject"] = subject
     message.set_content(text)
-    open_smtp = partial(smtplib.SMTP, environ["SMTP_HOST"], timeout=30)
+    # A server may take ten minutes to confirm a message (RFC 5321).
+    open_smtp = partial(smtplib.SMTP, environ["SMTP_HOST"], timeout=600)
     return Intent(
         event.effect_key("mail"),
         run=partial(smtp.send, open_smtp, message),

@@ -58,4 +58,5 @@ def mail(event: Committed, to: str, subject: str, body: str) -> Intent:
 
 
 def connect() -> smtplib.SMTP:
-    return smtplib.SMTP(environ["SMTP_HOST"], timeout=30)
+    # A server may take ten minutes to confirm a message (RFC 5321).
+    return smtplib.SMTP(environ["SMTP_HOST"], timeout=600)

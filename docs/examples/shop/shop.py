@@ -20,6 +20,7 @@ from journal import (
     Journal,
     NotPerformed,
     Transaction,
+    current_attempt,
 )
 from journal.contrib import smtp
 
@@ -74,31 +75,43 @@ def intents(j: Journal, event: Committed) -> Iterator[Intent | Execute]:
 
 
 def charge(order: Order) -> str:
-    return stripe.Charge.create(
+    created = stripe.Charge.create(
         customer=order.customer,
         amount=order.cents,
         currency="eur",
         description=order.id,
-    ).id
+        # After a 500, Stripe may complete a charge that the lookup has missed.
+        # The key keeps the retry from making a second one.
+        idempotency_key=current_attempt().idempotency_key,
+    )
+    return id_if_succeeded(created)
 
 
 def find_charge(order: Order) -> str:
     for found in stripe.Charge.list(customer=order.customer).auto_paging_iter():
         if found.description == order.id and found.status != "failed":
-            return found.id
+            return id_if_succeeded(found)
     raise NotPerformed("Stripe has no such charge")
+
+
+def id_if_succeeded(charge: stripe.Charge) -> str:
+    if charge.status != "succeeded":  # The journal will look it up again.
+        raise RuntimeError(f"{charge.id} has the status {charge.status}")
+    return charge.id
 
 
 def mail(event: Committed, order: Order, kind: str) -> Intent:
     message = message_from_string(f"Subject: {kind}\n\n{order.id}")
     message["From"] = "shop@example.org"
     message["To"] = order.email
-    connect = partial(smtplib.SMTP, environ["SMTP_HOST"], timeout=30)
+    # A server may take ten minutes to confirm a message (RFC 5321).
+    connect = partial(smtplib.SMTP, environ["SMTP_HOST"], timeout=600)
     return Intent(
         (kind, event.stream),
         run=partial(smtp.send, connect, message),
         provider="mail",
         idempotent=False,
+        permanent=(smtplib.SMTPRecipientsRefused, smtplib.SMTPDataError),
         on_uncertain="continue",
     )
 

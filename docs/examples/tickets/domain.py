@@ -13,6 +13,7 @@ from journal import Reducer, Refused, Transaction
 PRICE_CENTS = 1500
 HOLD_TIME = timedelta(minutes=15)
 PAYMENT_TIME = timedelta(minutes=10)
+RECHECK_DELAYS = (timedelta(hours=1), timedelta(days=1), timedelta(days=6))
 
 
 class BookingEvent(BaseModel, frozen=True):
@@ -46,6 +47,14 @@ class Declined(BookingEvent, frozen=True):
     type: Literal["declined"] = "declined"
 
 
+class RecheckDue(BookingEvent, frozen=True):
+    """It's time to ask Stripe again about a charge that has given up."""
+
+    type: Literal["recheck_due"] = "recheck_due"
+    customer: str
+    number: int = 0  # the index in RECHECK_DELAYS
+
+
 class Cancelled(BookingEvent, frozen=True):
     type: Literal["cancelled"] = "cancelled"
 
@@ -57,7 +66,7 @@ class Refunded(BookingEvent, frozen=True):
 
 
 Outcome = Paid | Declined | Refunded
-Event = Held | Expired | CheckedOut | Overdue | Cancelled | Outcome
+Event = Held | Expired | CheckedOut | Overdue | RecheckDue | Cancelled | Outcome
 
 
 class Seat(BaseModel, frozen=True):
@@ -68,7 +77,7 @@ class Seat(BaseModel, frozen=True):
 def apply(seat: Seat, event: Event) -> Seat:
     """Return the seat's next state, or refuse an event that isn't allowed."""
     has_seat = seat.booking == event.booking
-    if not has_seat and isinstance(event, Declined | Refunded):
+    if not has_seat and isinstance(event, Declined | RecheckDue | Refunded):
         return seat  # The booking was overdue, and has already lost the seat.
     if seat.booking not in (None, event.booking):
         raise Refused("another booking has this seat")
@@ -119,3 +128,8 @@ def cancel(tx: Transaction, seat: str, booking: str) -> None:
 def record(tx: Transaction, seat: str, outcome: Outcome) -> None:
     tx.append(seat, outcome)
     tx.cancel_timers(seat, outcome.booking)
+
+
+def schedule_recheck(tx: Transaction, seat: str, due: RecheckDue) -> None:
+    delay = RECHECK_DELAYS[due.number]
+    tx.schedule(seat, due, name=f"{due.booking}/recheck", after=delay)

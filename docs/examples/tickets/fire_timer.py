@@ -1,4 +1,4 @@
-"""Repeat a deadline after a restore: `python fire_timer.py STREAM OP_ID`."""
+"""Repeat a timer after a restore: `python fire_timer.py STREAM OP_ID`."""
 
 import getpass
 import logging

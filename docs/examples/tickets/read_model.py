@@ -1,7 +1,7 @@
 """Keeps the table `sales` up to date, with one row for each booking."""
 
 from database import ReadModelSession, Sale
-from domain import CheckedOut, Event, Held, Paid, Refunded, seats
+from domain import CheckedOut, Event, Held, Paid, RecheckDue, Refunded, seats
 from sqlalchemy.ext.asyncio import AsyncSession
 
 from journal import Committed
@@ -10,6 +10,8 @@ from journal.contrib.sql import ReadModel
 
 async def update_sale(db: AsyncSession, event: Committed[Event]) -> None:
     data = event.data
+    if isinstance(data, RecheckDue):
+        return
     if isinstance(data, Held):
         seat = event.stream.removeprefix(seats.prefix)
         sale = Sale(booking=data.booking, seat=seat)

@@ -1,23 +1,26 @@
 """The background work: a consumer that calls Stripe, and the read model."""
 
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from functools import partial
 
 import payments
 from domain import (
+    RECHECK_DELAYS,
     Cancelled,
     CheckedOut,
     Declined,
     Event,
     Paid,
+    RecheckDue,
     Refunded,
     Seat,
     record,
+    schedule_recheck,
 )
 from read_model import sales
 
-from journal import AsyncJournal, Committed, Execute, Intent
+from journal import AsyncJournal, Committed, EffectFailedError, Execute, Intent
 
 
 @asynccontextmanager
@@ -44,7 +47,12 @@ async def intents(
         async for step in take_payment(j, event.stream, event.data):
             yield step
     elif isinstance(event.data, Cancelled):
-        async for step in give_refund(j, event.stream, event.data.booking):
+        booking = event.data.booking
+        charge = await j.result(("charge", booking), returns=str)
+        async for step in give_refund(j, event.stream, booking, charge):
+            yield step
+    elif isinstance(event.data, RecheckDue):
+        async for step in recheck(j, event.stream, event.data):
             yield step
 
 
@@ -57,16 +65,24 @@ async def take_payment(
         current: Seat = (await j.load(seat)).state
         return current.booking != booking
 
-    decline = Execute(record, seat, Declined(booking=booking), name="decline")
+    def decline(error: EffectFailedError) -> Iterator[Execute]:
+        yield Execute(record, seat, Declined(booking=booking), name="decline")
+        # Stripe can complete a charge long after it has answered with a 500.
+        if error.record.gave_up:
+            due = RecheckDue(booking=booking, customer=checkout.customer)
+            yield Execute(schedule_recheck, seat, due, name="recheck")
+
     yield Intent(
         ("charge", booking),
-        run=partial(payments.create_charge, checkout.customer, checkout.cents),
+        run=partial(
+            payments.create_charge, checkout.customer, checkout.cents, booking
+        ),
         reconcile=partial(payments.find_charge, checkout.customer),
         run_timeout=30,
         not_performed=payments.TRY_AGAIN,
         permanent=payments.CANNOT_PAY,
         give_up_if=has_lost_seat,
-        on_permanent_failure=lambda _: [decline],
+        on_permanent_failure=decline,
     )
     charge = await j.result(("charge", booking), returns=str)
     yield Execute(
@@ -76,14 +92,27 @@ async def take_payment(
         name="sell",
         # This is the charge's only refund, because a booking that never got
         # the seat can't be cancelled.
-        on_refused=lambda _: give_refund(j, seat, booking),
+        on_refused=lambda _: give_refund(j, seat, booking, charge),
     )
 
 
-async def give_refund(
-    j: AsyncJournal, seat: str, booking: str
+async def recheck(
+    j: AsyncJournal, seat: str, due: RecheckDue
 ) -> AsyncIterator[Intent | Execute]:
-    charge = await j.result(("charge", booking), returns=str)
+    """Refund a charge that has appeared after its booking was declined."""
+    find = partial(payments.find_late_charge, due.customer, due.booking)
+    charge = await j.step(("recheck", due.booking, due.number), find)
+    if charge is not None:
+        async for step in give_refund(j, seat, due.booking, charge):
+            yield step
+    elif due.number + 1 < len(RECHECK_DELAYS):
+        following = due.model_copy(update={"number": due.number + 1})
+        yield Execute(schedule_recheck, seat, following, name="recheck")
+
+
+async def give_refund(
+    j: AsyncJournal, seat: str, booking: str, charge: str
+) -> AsyncIterator[Intent | Execute]:
     # This effect never gives up, because we owe the customer this money.
     yield Intent(
         ("refund", booking),

@@ -16,7 +16,7 @@ import service
 import stripe
 from alembic import command
 from alembic.config import Config
-from domain import HOLD_TIME, PAYMENT_TIME, seats
+from domain import HOLD_TIME, PAYMENT_TIME, RECHECK_DELAYS, seats
 from httpx import ASGITransport, AsyncClient
 from server import api
 from sqlalchemy import NullPool
@@ -57,6 +57,8 @@ def provider(monkeypatch: pytest.MonkeyPatch) -> FakeProvider:
     monkeypatch.setattr(payments, "create_refund", create)
     monkeypatch.setattr(payments, "find_charge", find)
     monkeypatch.setattr(payments, "find_refund", find)
+    no_charge = AsyncMock(return_value=None)
+    monkeypatch.setattr(payments, "find_late_charge", no_charge)
     return fake
 
 
@@ -172,7 +174,7 @@ async def test_declined_card_releases_the_seat(client: AsyncClient) -> None:
     assert await buy(client, BEN) == "paid"
 
 
-async def test_booking_that_becomes_overdue_in_an_outage_is_never_charged(
+async def test_booking_that_becomes_overdue_in_an_outage_is_not_retried(
     client: AsyncClient, clock: ManualClock, provider: FakeProvider
 ) -> None:
     provider.fail_next(TimeoutError, is_done=False)
@@ -182,6 +184,26 @@ async def test_booking_that_becomes_overdue_in_an_outage_is_never_charged(
     assert await final_status(client, ANN) == "declined"
     assert await buy(client, BEN) == "paid"
     assert provider.deliveries() == {("charge", "ben"): 1}
+
+
+async def test_charge_that_appears_after_the_decline_is_refunded(
+    client: AsyncClient,
+    clock: ManualClock,
+    provider: FakeProvider,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    provider.fail_next(TimeoutError, is_done=False)
+    async with outage(client, ANN):
+        clock.advance(PAYMENT_TIME)
+    assert await final_status(client, ANN) == "declined"
+
+    late_charge = AsyncMock(return_value="ch_late")
+    monkeypatch.setattr(payments, "find_late_charge", late_charge)
+    clock.advance(RECHECK_DELAYS[0])
+    await asyncio.to_thread(api.state.journal.admin.fire_timers)
+
+    assert await final_status(client, ANN) == "refunded"
+    assert provider.deliveries() == {("refund", "ann"): 1}
 
 
 async def test_overdue_charge_is_refunded_if_the_seat_is_taken(

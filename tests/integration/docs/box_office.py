@@ -38,6 +38,9 @@ class Stripe(Providers):
         if self.on_event(f"{kind}-received", "", port):
             return web.Response(status=503)
         response = await handler(request)
+        if kind == "charge" and response.status == 404:  # localstripe leaves out the details that Stripe sends.
+            error = {"type": "invalid_request_error", "code": "resource_missing", "param": "customer"}
+            response = web.json_response({"error": error}, status=400)
         self.on_event(f"{kind}-made" if response.status == 200 else f"{kind}-declined", "", port)
         return response
 
@@ -186,7 +189,9 @@ class BoxOffice(Workers):
         assert self._disappointed <= self._overdue_bookings()
 
     def check_nothing_is_left_to_do(self) -> None:
-        assert self._journal.timers() == []
+        # A charge that has given up is checked again in an hour. No other timer may be left.
+        gave_up = [record for record in self._journal.effects(phase="failed") if record.gave_up]
+        assert len(self._journal.timers()) == len(gave_up)
         subprocess.run([sys.executable, "-m", "journal", "status", self._location], check=True)
 
     def summary(self) -> str:

@@ -45,6 +45,7 @@ class FakeStripe:
     def _refund(self, record: SimpleNamespace) -> None:
         assert record.charge in self.payments(), f"there is nothing to refund for {record.charge}"
         record.id = f"re_{len(self.refunds) + 1}"
+        record.status = "succeeded"
         self.refunds.append(record)
 
 

@@ -103,7 +103,7 @@ def test_ticket_customer_ends_with_either_the_seat_or_the_money(tickets: Any) ->
 
         events = [event.data async for event in j.read("seat-A1")]
         story = [event.type for event in events if event.booking == "ann"]
-        outcome = [kind for kind in story if kind not in ("held", "checked_out", "overdue")]
+        outcome = [kind for kind in story if kind not in ("held", "checked_out", "overdue", "recheck_due")]
         has_seat = outcome == ["paid"]
         assert outcome in (["paid"], ["declined"], ["refunded"], ["paid", "cancelled", "refunded"])
         assert outcome[0] == "paid" or "overdue" in story or bank.is_declining

@@ -1,10 +1,13 @@
 """Run the effects that "HTTP, email and SQL" only declares, against real servers."""
 
+import asyncio
 import json
 import pathlib
+import re
+import smtplib
 from email.message import EmailMessage
 from mailbox import Maildir
-from typing import Any
+from typing import Any, cast
 
 import pytest
 from aiosmtpd.controller import Controller
@@ -39,9 +42,28 @@ def test_only_a_packed_order_is_booked(courier: Server) -> None:
     assert [json.loads(body) for body in courier.bodies] == [{"type": "packed"}]
 
 
-def test_mail_is_delivered(tmp_path: pathlib.Path) -> None:
-    server = Controller(Mailbox(tmp_path / "inbox"), "127.0.0.1", free_port(), ready_timeout=60)
+SPEEDUP = 60
+"""A minute of the mail server and of the connection's timeout takes a second."""
+
+
+class SlowMailbox(Mailbox):
+    async def handle_DATA(self, server: Any, session: Any, envelope: Any) -> str:  # noqa: N802 - aiosmtpd hook
+        reply = await super().handle_DATA(server, session, envelope)
+        await asyncio.sleep(60 / SPEEDUP)
+        return reply
+
+
+def test_mail_is_accepted_although_the_server_takes_a_minute_to_confirm_it(tmp_path: pathlib.Path) -> None:
+    server = Controller(SlowMailbox(tmp_path / "inbox"), "127.0.0.1", free_port(), ready_timeout=60)
     guide = load("mail", '"localhost"', f'"127.0.0.1", {server.port}, "localhost"')
+    connect = guide["connect"]
+
+    def connect_with_scaled_timeout() -> smtplib.SMTP:
+        connection = connect()
+        connection.sock.settimeout(connection.timeout / SPEEDUP)
+        return cast("smtplib.SMTP", connection)
+
+    guide["connect"] = connect_with_scaled_timeout
     message = EmailMessage()
     message["From"] = "shop@example.org"
     message["To"] = "ann@example.org"
@@ -52,7 +74,17 @@ def test_mail_is_delivered(tmp_path: pathlib.Path) -> None:
         with journal.open(":memory:") as j:
             j.append("order-7", "placed", op_id="1")
             assert j.recover("mails", intents=lambda event: [guide["mail"](event, message)]).stopped is None
+            assert [record.phase for record in j.effects()] == ["accepted"]
     finally:
         server.stop()
 
     assert [mail["To"] for mail in Maildir(tmp_path / "inbox")] == ["ann@example.org"]
+
+
+@pytest.mark.parametrize(
+    "name", ["integrations/providers.md", "examples/bank/bank.py", "examples/billing/mails.py", "examples/shop/shop.py"]
+)
+def test_every_mail_connection_waits_ten_minutes(name: str) -> None:
+    text = (ROOT / "docs" / name).read_text(encoding="utf-8")
+
+    assert re.findall(r"smtplib\.SMTP\b.*timeout=(\d+)", text) == ["600"]

@@ -37,8 +37,8 @@ UVICORN = ("-m", "uvicorn", "server:api", "--log-config", "logging.json", "--por
 DIE_AFTER_CHARGE = """
 import os, signal
 
-async def create_charge(customer, cents, create=create_charge):
-    receipt = await create(customer, cents)
+async def create_charge(customer, cents, booking, create=create_charge):
+    receipt = await create(customer, cents, booking)
     if customer == "cus_fatal":
         os.kill(os.getpid(), signal.SIGKILL)
     return receipt
