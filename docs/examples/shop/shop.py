@@ -64,10 +64,11 @@ def intents(j: Journal, event: Committed) -> Iterator[Intent | Execute]:
                 permanent=stripe.CardError,
                 on_permanent_failure=lambda _: [ending],
             )
-            yield mail(event, order, "receipt")
             reminder = ReminderDue(order=order)
             delay = timedelta(days=3)
             j.schedule(event.stream, reminder, op_id="reminder", after=delay)
+            # This comes last, because nothing runs after a permanent failure.
+            yield mail(event, order, "receipt")
         case Declined(order=order):
             yield mail(event, order, "declined")
         case ReminderDue(order=order):

@@ -59,7 +59,8 @@ def test_shop_charges_once_and_sends_the_mails_that_match(shop: Any) -> None:
         order = shop.Order(id="7", customer="cus_ann", email="ann@example.org", cents=1200)
         j.append("order-7", order, op_id="placed")
 
-        assert not work(partial(shop.intents, j), meanwhile={"the card is blocked": bank.start_declining})
+        meanwhile = {"the card is blocked": bank.start_declining, "the mailbox is closed": mailer.start_refusing}
+        assert not work(partial(shop.intents, j), meanwhile=meanwhile)
 
         is_paid = bool(bank.payments())
         assert bank.payments() == ["ch_1"] or (bank.is_declining and not is_paid)
