@@ -23,7 +23,7 @@ from recovery.scheduling.breaker import Breaker
 from recovery.scheduling.groups import Groups, OrderingGroup
 from recovery.scheduling.positions import Positions
 from recovery.scheduling.retries import Retries
-from recovery.scheduling.rota import Rota
+from recovery.scheduling.rota import CircuitState, Rota
 from recovery.scheduling.turns import Turn
 
 _FAILURES_TO_OPEN: Final = 2
@@ -120,7 +120,7 @@ class Providers:
         self._doubts_max = doubts_max
         self._new_breaker = new_breaker
         self._places: dict[OrderingGroup, tuple[str, int]] = {}  # the provider and the head of each waiting group
-        self._rota = Rota(self.open.__contains__)
+        self._rota = Rota(retries.state_of)
         self._without_room: dict[str, None] = {}  # They sleep until a turn ends or a backoff changes.
         self._awaiting_answer: dict[str, None] = {}  # Any provider's next answer resets their breakers.
 
@@ -152,12 +152,12 @@ class Providers:
 
     # Choosing
 
-    def choose(self, now: float, *, is_open: bool, only_probes: bool, may_expose: bool) -> Turn[Any] | None:
-        """Return the turn of an event that waits at an open or a closed circuit. It keeps waiting until `start`.
+    def choose(self, now: float, state: CircuitState, *, only_probes: bool, may_expose: bool) -> Turn[Any] | None:
+        """Return the turn of an event that waits at a circuit in the given state. It keeps waiting until `start`.
 
         `may_expose` is whether the turn may reach a provider that is `Retries.crowded`.
         """
-        for provider in self._rota.candidates(now, is_open=is_open):
+        for provider in self._rota.candidates(now, state):
             circuit = self.circuits[provider]
             is_probe = only_probes or not circuit.breaker.allows(circuit.running)
             if is_probe and now < circuit.probe_at():
@@ -173,9 +173,9 @@ class Providers:
                 return Turn(head, group, "probe" if is_probe else "new", now, waited_for=provider)
         return None
 
-    def next_due(self, *, is_open: bool) -> float:
+    def next_due(self, state: CircuitState) -> float:
         """Return when to call `choose` again."""
-        return self._rota.next_due(is_open=is_open)
+        return self._rota.next_due(state)
 
     def restrict(self, turn: Turn[Any], *, may_expose: bool) -> None:
         """Set the providers at which a turn that is about to start must not begin an effect.
@@ -252,10 +252,12 @@ class Providers:
         if circuit.failures >= _FAILURES_TO_OPEN:
             self._set_open(provider, is_open=True)
 
-    def note_failure_ended(self, position: int, provider: str) -> None:
-        """Note that an event no longer counts as failed at a provider."""
+    def note_backoff(self, position: int, provider: str) -> None:
+        """Note that an event's backoff at a provider was added, changed or removed."""
         if circuit := self.circuits.get(provider):
-            circuit.counted.discard(position)
+            backoff = self._retries.get(position)
+            if backoff is None or backoff.provider != provider:
+                circuit.counted.discard(position)
             self._update(provider)
 
     def note_answer(self, provider: str) -> None:
@@ -307,10 +309,11 @@ class Providers:
     # Reporting
 
     def summary(self) -> tuple[OpenCircuit, ...]:
-        """Describe the providers that are at their limit, and then those whose circuits have been open for longest."""
+        """Describe the providers that are at their limit, and then those that have been failing for longest."""
         doubts = self._retries.doubts_by_provider
         at_limit = sorted(provider for provider in doubts if doubts[provider] >= self._doubts_max)
-        others = (provider for provider in self.open if provider not in at_limit)
+        failing = itertools.chain(self.open, sorted(self._retries.crowded))
+        others = (provider for provider in failing if provider not in at_limit)
         found = []
         for provider in itertools.islice(itertools.chain(at_limit, others), _REPORTED_MAX):
             waiting = self.circuits[provider].waiting if provider in self.circuits else Positions()

@@ -8,7 +8,7 @@ from typing import Final
 
 from recovery.scheduling.positions import Positions
 from recovery.scheduling.retry_queue import Backoff, RetryQueue
-from recovery.scheduling.rota import Rota
+from recovery.scheduling.rota import CircuitState, Rota
 
 _UNNAMED: Final = ""
 """Stands for the provider of the failures that have none."""
@@ -22,7 +22,7 @@ class Retries:
     Attributes:
         doubts: The failed events that are in doubt. Only this class changes it, or the next two.
         doubts_by_provider: Their number for each named provider that has any.
-        crowded: The named providers whose circuits are closed, although they have a failed event for each worker.
+        crowded: The named providers whose circuits are closed, although they have a slow failure for each worker.
     """
 
     def __init__(self, concurrency: int, pause: Callable[[], float], is_open: Callable[[str], bool]) -> None:
@@ -35,7 +35,8 @@ class Retries:
         self._answers = 0
         self._backoffs: dict[int, Backoff] = {}
         self._queues = {_UNNAMED: self._new_queue()}
-        self._rota = Rota(is_open)
+        self._slow_failures: Counter[str] = Counter()
+        self._rota = Rota(self.state_of)
 
     def __len__(self) -> int:
         return len(self._backoffs)
@@ -53,6 +54,12 @@ class Retries:
     def failed_at(self, provider: str) -> Positions:
         """Return the events whose last failure was at a provider."""
         return self._queues[provider].failed if provider in self._queues else Positions()
+
+    def state_of(self, provider: str) -> CircuitState:
+        """Return the state of a provider's circuit."""
+        if not self._is_open(provider):
+            return "closed"
+        return "hanging" if self._slow_failures[provider] else "open"
 
     def put(self, position: int, backoff: Backoff) -> None:
         """Give an event a new backoff."""
@@ -81,19 +88,13 @@ class Retries:
         if provider is None:
             return
         if backoff.is_in_doubt:
-            self.doubts_by_provider[provider] += change
-            if not self.doubts_by_provider[provider]:
-                del self.doubts_by_provider[provider]
-        self._update_crowded(provider)
+            _add(self.doubts_by_provider, provider, change)
+        if backoff.was_slow:
+            _add(self._slow_failures, provider, change)
+        self.wake(provider)
         if not self.failed_at(provider):
             del self._queues[provider]
             self._rota.remove(provider)
-
-    def _update_crowded(self, provider: str) -> None:
-        if len(self.failed_at(provider)) >= self._concurrency and not self._is_open(provider):
-            self.crowded.add(provider)
-        else:
-            self.crowded.discard(provider)
 
     def enqueue(self, position: int) -> None:
         """Let `take` return a failed event once it is due."""
@@ -103,23 +104,26 @@ class Retries:
         self._rota.wake_at(name, backoff.due)
 
     def wake(self, provider: str) -> None:
-        """Note that a provider's circuit has opened or closed."""
+        """Note that the state of a provider's circuit may have changed."""
         if provider in self._queues:
             self._rota.wake(provider)
-            self._update_crowded(provider)
+        if self._slow_failures[provider] >= self._concurrency and not self._is_open(provider):
+            self.crowded.add(provider)
+        else:
+            self.crowded.discard(provider)
 
-    def take(self, now: float, *, is_open: bool) -> int | None:
-        """Return an event to retry now, either at an open circuit or elsewhere. It keeps its backoff."""
-        for name in self._rota.candidates(now, is_open=is_open):
+    def take(self, now: float, state: CircuitState) -> int | None:
+        """Return an event to retry now at a circuit in the given state. It keeps its backoff."""
+        for name in self._rota.candidates(now, state):
             queue = self._queues[name]
             if position := queue.take(now):
                 return position
             self._rota.sleep(name, queue.next_due())
         return None
 
-    def next_due(self, *, is_open: bool) -> float:
+    def next_due(self, state: CircuitState) -> float:
         """Return when to call `take` again."""
-        return self._rota.next_due(is_open=is_open)
+        return self._rota.next_due(state)
 
     def note_retry(self, position: int, *, has_failed: bool) -> None:
         """Count how a retry has ended, before its backoff changes."""
@@ -134,3 +138,9 @@ class Retries:
 
     def _new_queue(self) -> RetryQueue:
         return RetryQueue(self._concurrency, self._pause, lambda: self._answers)
+
+
+def _add(counts: Counter[str], provider: str, change: int) -> None:
+    counts[provider] += change
+    if not counts[provider]:
+        del counts[provider]

@@ -9,7 +9,7 @@ from hypothesis import HealthCheck, settings, strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from recovery.scheduling.retry_queue import Backoff
-from recovery.scheduling.scheduler import UNORDERED, Scheduler
+from recovery.scheduling.scheduler import SLOW_SECONDS, UNORDERED, Scheduler
 from recovery.scheduling.turns import Turn
 
 HOUR = 3600
@@ -73,6 +73,10 @@ class Consumer:
             backoff = Backoff(self.now + delay, 1, event.is_in_doubt, event.steps[0])
             self.scheduler.fail(self._end(position), backoff, self.now, retry_after)
 
+    def time_out(self, *positions: int) -> None:
+        self.now += SLOW_SECONDS
+        self.fail(*positions)
+
     def serve(self, provider: str) -> None:
         """Let one new event settle at a healthy provider."""
         position = self.add(provider)
@@ -104,7 +108,7 @@ def after_an_outage(concurrency: int, waiting: int) -> Consumer:
     consumer = Consumer(concurrency)
     consumer.add("bank", count=concurrency + 1)
     for _ in range(2):
-        consumer.fail(*consumer.start())
+        consumer.time_out(*consumer.start())
     consumer.add("bank", count=waiting)
     assert consumer.start() == []
     return consumer
@@ -178,7 +182,7 @@ def test_many_dead_providers_leave_half_of_the_workers() -> None:
     consumer = Consumer(8)
     for number in range(20):
         consumer.add(f"bank {number}", count=2)
-        consumer.fail(*consumer.start())
+        consumer.time_out(*consumer.start())
     for number in range(20):
         consumer.add(f"bank {number}", count=3)
     consumer.now += HOUR
@@ -193,14 +197,39 @@ def test_provider_that_answers_some_events_and_hangs_for_others_leaves_a_quarter
     consumer = Consumer(8)
     for _ in range(8):
         consumer.add("bank")
-        consumer.fail(*consumer.start())
+        consumer.time_out(*consumer.start())
         consumer.serve("bank")
     consumer.add("bank", count=20)
     assert len(consumer.start()) == 6
+    assert consumer.scheduler.summary().open_circuits[0].waiting == 14
 
     consumer.add("mail", count=2)
 
     assert len(consumer.start()) == 2
+
+
+def test_events_that_fail_at_once_do_not_slow_down_their_provider() -> None:
+    consumer = Consumer(8)
+    for _ in range(8):
+        consumer.add("bank")
+        consumer.fail(*consumer.start())
+        consumer.serve("bank")
+
+    consumer.add("bank", count=20)
+
+    assert len(consumer.start()) == 8
+
+
+def test_provider_is_tried_after_a_brief_outage_while_another_hangs() -> None:
+    consumer = after_an_outage(8, waiting=20)
+    consumer.serve("mail")
+    assert len(consumer.start()) == 4
+    consumer.add("mail", count=2)
+    consumer.fail(*consumer.start())
+
+    position = consumer.add("mail")
+
+    assert consumer.start() == [position]
 
 
 def test_dead_providers_leave_room_under_the_limit_for_all_providers() -> None:
@@ -511,6 +540,7 @@ class AnyHistory(RuleBasedStateMachine):
             if how == "succeed":
                 consumer.succeed(position)
             else:
+                consumer.now += count % 2 * SLOW_SECONDS
                 is_new_doubt = how == "doubt" and not consumer.events[position].is_in_doubt
                 if is_new_doubt and consumer.running[position].kind == "retry":
                     self.has_exceptions = True

@@ -41,6 +41,10 @@ _AVOID_LIMIT_ADVICE: Final = (
     "To stay below the limit, first set ordered_by to whatever fails together, such as a tenant or an endpoint. "
     "If that isn't enough, raise concurrency. If the consumer calls several providers, name them with provider=."
 )
+_MAY_BE_EVENTS: Final = (
+    "If the provider works for other events, the cause may lie in these ones. To look at one of them, pass its stream "
+    "to `journal status` as --stream."
+)
 
 
 class Outages:
@@ -86,7 +90,10 @@ class Outages:
             paragraphs.append(_FIX_ADVICE)
         if not paragraphs:
             paragraphs.append(_WAIT_ADVICE if own else f"{_WAIT_ADVICE} {_OTHERS_CARRY_ON}")
-        if own and own.is_at_limit:
+        open_providers = {circuit.provider for circuit in self._status.open_circuits}
+        if any(outage.provider not in (None, *open_providers) for outage in outages):
+            paragraphs.append(_MAY_BE_EVENTS)
+        if own and own.is_at_limit and self._by_provider[None]:
             paragraphs.append(_AVOID_LIMIT_ADVICE)
         return paragraphs
 

@@ -110,9 +110,9 @@ def test_retries_that_hang_at_dead_providers_leave_workers_for_a_healthy_one(air
         try:
             for bank in dead:
                 airline.book(f"new customer of {bank}", steps=[bank])
-            wait_until(lambda: len(hanging) >= 4)
+            wait_until(lambda: len(hanging) >= 6)  # Their earlier failures were fast, so they get three quarters.
             serve_healthy_passengers(airline)
-            assert len(hanging) == 4
+            assert len(hanging) == 6
         finally:
             has_recovered.set()
 
