@@ -139,6 +139,7 @@ EXPORTS: dict[str, Callable[[bytes], bytes]] = {
     "yaml": lambda _: each_field("{}: {}\n"),
     "xml": lambda _: each_field("<{0}>{1}</{0}>\n"),
     "pprint": lambda _: pprint.pformat(events()).encode(),
+    "without the event's name": lambda _: pprint.pformat([{**each, "event": None} for each in events()]).encode(),
     "camel case": lambda _: STRUCTURED.read_bytes().replace(b"journal_id", b"journalId"),
     "kebab case": lambda _: STRUCTURED.read_bytes().replace(b"journal_id", b"journal-id"),
 }
@@ -250,6 +251,12 @@ def test_applications_own_text_is_not_taken_for_an_export(log: bytes, text: str)
     KEPT.write_bytes(log + text.format(id=events()[0]["journal_id"]).encode())
 
     assert run(*AUDIT, KEPT).exit_code == 0
+    assert run(*CONFIRM, KEPT).exit_code == 0
+
+
+def test_applications_own_lines_around_the_events_are_not_taken_for_an_export(log: bytes) -> None:
+    KEPT.write_bytes(f"starting {events()[0]['journal_id']}\n".encode() + log + b"GET /metrics?name=effect_failed\n")
+
     assert run(*CONFIRM, KEPT).exit_code == 0
 
 

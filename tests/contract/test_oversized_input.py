@@ -72,6 +72,15 @@ def test_forty_nested_pairs_of_one_part_are_refused(j: Journal, kind: str) -> No
     assert j.head() == 0
 
 
+def test_long_text_that_is_shared_a_million_times_is_refused_before_it_is_hashed(j: Journal) -> None:
+    value: list[Any] = ["x" * 10_000]
+    for _ in range(20):
+        value = [value, value]
+
+    with pytest.raises(TypeError, match="bytes of text"):
+        j.execute(ignore, value, key="1")
+
+
 def test_value_with_shared_parts_is_stored_in_full(j: Journal) -> None:
     value = nested_pairs("dict", 8)
 

@@ -264,6 +264,13 @@ def test_message_needs_a_sender_and_one_recipient(send: Send, server: Server, he
     assert server.envelopes == []
 
 
+def test_sender_with_an_unquoted_comma_is_not_cut_in_two(send: Send, server: Server) -> None:
+    with pytest.raises(NotPerformed, match="several senders"):
+        send(new_message(From="Acme, Inc. <shop@example.org>"))
+
+    assert server.envelopes == []
+
+
 def mail_twice(j: Journal, server: Server, first: Message) -> str | None:
     """Send a message and then an ordinary one, and return the first one's error if it has failed permanently."""
     messages = [first, new_message(To="next@example.org")]
@@ -301,6 +308,7 @@ with_each_message_class = pytest.mark.parametrize("kind", [EmailMessage, Message
         "ann@example.com, bob@example.com",
         "Doe, Jane <jane@example.com>",
         "Ann <ann@example.com> Bob <bob@example.com>",
+        "Ann Smith ann@example.com",
         "ann@example.com@example.org",
         "<>",
         "",
@@ -322,6 +330,7 @@ def test_awkward_recipients_fail_only_their_own_mail(j: Journal, server: Server,
         ({"To": "=?utf-8?q?D=C3=B6e=2C_Jane?= <jane@example.com>"}, "jane@example.com"),
         ({"To": "undisclosed-recipients:;", "Bcc": "jane@example.com"}, "jane@example.com"),
         ({"To": "postmaster"}, "postmaster"),
+        ({"To": "=?utf-8?q?J=C3=B6rg?=<j@example.com>"}, "j@example.com"),
         ({"Subject": "Grüße, and a subject that has to be folded " * 5}, "ann@example.org"),
     ],
 )
