@@ -7,7 +7,7 @@ from typing import Final
 
 from journal import _storage
 
-_FRESH_SECONDS: Final = 0.1
+FRESH_SECONDS: Final = 0.1
 """How long a reader should take for a large page. Meanwhile it misses erasures, and may block an event loop."""
 _EVENTS_MAX: Final = 4_096
 """Decoding this many events takes much longer than a round trip, so larger pages would gain little."""
@@ -36,12 +36,12 @@ class Pace:
 
     def is_fresh(self) -> bool:
         """Return whether the last read is recent enough to hand out more of its events."""
-        return self._monotonic() - self._started_at < _FRESH_SECONDS
+        return self._monotonic() - self._started_at < FRESH_SECONDS
 
     def finish(self) -> None:
         """Note that the reader has handled its events, and adjust `size`."""
         seconds = max(self._monotonic() - self._started_at, 1e-9)
-        manageable = int(self.count * _FRESH_SECONDS / seconds)
+        manageable = int(self.count * FRESH_SECONDS / seconds)
         self.size = max(_storage.PAGE_RECORDS, min(manageable, grown(self.size)))
 
 

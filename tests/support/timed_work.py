@@ -9,7 +9,8 @@ PERIODS = (
     "journal._consumers.concurrent.saver.SAVE_SECONDS",
     "journal._consumers.progress.cursor_rows.SAVE_SECONDS",
     "journal._consumers.project.Projection._idle_seconds",
-    "journal._log.pacing._FRESH_SECONDS",
+    "journal._consumers.events.read_ahead.FRESH_SECONDS",
+    "journal._log.pacing.FRESH_SECONDS",
     "recovery.scheduling.scheduler.SLOW_SECONDS",
 )
 """The library does extra work when one of these has passed, which happens more often on a slow machine."""
