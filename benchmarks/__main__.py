@@ -38,6 +38,7 @@ PARTS = {
     "scale.forget": "scale.forget",
     "scale.repair": "scale.repair",
     "scale.restore": "scale.restore",
+    "scale.wide": "scale.wide.part",
     "regressions.calls": "regressions.calls.part",
     "regressions.recover": "regressions.recover.part",
     "regressions.standby": "regressions.standby.part",

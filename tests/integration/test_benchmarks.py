@@ -260,6 +260,19 @@ def test_timers_part_reports_each_comparison_and_target(tmp_path: Path) -> None:
     assert "Under 50: met" in output
 
 
+@pytest.mark.slow
+def test_wide_part_reports_each_interface_and_model(tmp_path: Path) -> None:
+    arguments = ["scale.wide", "--quick", "--only", "LMDB", "--disk", str(tmp_path)]
+
+    output = subprocess.check_output([sys.executable, "-m", "benchmarks", *arguments], cwd=ROOT, text=True)
+
+    rows = [[cell.strip() for cell in row.split("|")] for row in output.splitlines() if "At most 12: " in row]
+    assert {row[3] for row in rows} == {"`Journal`", "`AsyncJournal`", "Command line", "Web interface", "Metrics"}
+    assert {row[4] for row in rows} == {"dict", "dataclass", "struct", "pydantic"}
+    assert compared_rows(output, "`events`", "a known exception") == {"A growing state"}
+    assert "At least 0.55: " in output
+
+
 def test_unknown_name_is_rejected_with_the_list_of_parts(tmp_path: Path) -> None:
     result = run_with_only(DEPENDENCIES, tmp_path, "tenants")
 

@@ -1,0 +1,92 @@
+"""Time every feature at a usual size and at ten times that size, and compare the costs."""
+
+import tempfile
+from collections.abc import Callable, Coroutine
+from contextlib import ExitStack
+from functools import partial
+from itertools import count, product
+from pathlib import Path
+from statistics import median
+from typing import Any, NamedTuple
+
+from benchmarks.scale.wide import events, operations, targets, work
+from benchmarks.scale.wide.models import DATACLASS, MODELS, Inputs, Model
+from benchmarks.scale.wide.trial import ASYNC, SYNC, Row, Trial
+from benchmarks.support import backends, measure
+
+_SIZE, _SIZE_QUICK = 100, 5
+_FACTOR = 10
+_RATIO_MAX = 12
+_ROUNDS_MAX = 3
+
+
+class _Case(NamedTuple):
+    script: Callable[[Trial], Coroutine[Any, Any, None]]
+    interfaces: list[str]
+    models: list[Model]
+
+
+_CASES = {
+    "events": _Case(events.script, [SYNC, ASYNC], MODELS),
+    "work": _Case(work.script, [SYNC, ASYNC], [DATACLASS]),
+    "operations": _Case(operations.script, [SYNC], [DATACLASS]),
+}
+
+
+def run(options: measure.Options) -> None:
+    """Print the tables for each backend."""
+    backends.on_each_backend(options, [*_CASES, "targets"], _print_tables)
+
+
+def _print_tables(options: measure.Options, backend: backends.Backend) -> None:
+    for name, case in _CASES.items():
+        if backend.selects(name):
+            _print_growth(backend, name, case)
+    if backend.selects("targets"):
+        measure.progress(f"{backend.name} targets")
+        targets.print_table(options, backend)
+
+
+def _print_growth(backend: backends.Backend, name: str, case: _Case) -> None:
+    options, seeds = backend.options, count(1)
+    sizes = (_SIZE_QUICK, _SIZE_QUICK * 2) if options.quick else (_SIZE, _SIZE * _FACTOR)
+    rounds = min(options.rounds, _ROUNDS_MAX)
+    cells: dict[Row, list[str]] = {}
+    for interface, model in product(case.interfaces, case.models):
+        measure.progress(f"{backend.name} {name}: {interface}, {model.name}")
+
+        def run_trial(size: int, interface: str = interface, model: Model = model) -> dict[Row, float]:
+            return _run_trial(backend, case, interface, Inputs(model, next(seeds)), size)
+
+        if not options.quick:
+            run_trial(_SIZE_QUICK)  # Otherwise the usual size would pay for the imports, and flatter the ratio.
+        results = measure.in_rounds({size: partial(run_trial, size) for size in sizes}, rounds)
+        for row in results[sizes[0]][0]:
+            usual, large = ([1000 * seconds[row] for seconds in results[size]] for size in sizes)
+            cells[row] = [*measure.growth(usual, large), _verdict(row, median(measure.ratios(large, usual)))]
+    measure.print_aligned(
+        f"`{name}`: milliseconds for all calls of a row. Rounds: {rounds}.",
+        [
+            "Feature",
+            "Call",
+            "Interface",
+            "Model",
+            *(f"Size {size:,}" for size in sizes),
+            measure.RATIO_COLUMN,
+            "Target",
+        ],
+        [[*row, *cells[row]] for row in sorted(cells, key=lambda row: (row.feature, row.call))],
+    )
+
+
+def _run_trial(backend: backends.Backend, case: _Case, interface: str, inputs: Inputs, size: int) -> dict[Row, float]:
+    with ExitStack() as cleanup:
+        directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory(dir=backend.options.disk)))
+        trial = Trial(backend.new_location(cleanup), directory, interface, inputs.model, size, inputs)
+        trial.run(case.script)
+    return trial.seconds
+
+
+def _verdict(row: Row, ratio: float) -> str:
+    verdict = measure.verdict(f"At most {_RATIO_MAX}", is_met=ratio <= _RATIO_MAX)
+    return f"{verdict} (a known exception)" if row.feature == events.GROWING else verdict

@@ -1,0 +1,104 @@
+"""Run one script with either `Journal` or `AsyncJournal`, and time its stages.
+
+A script is a coroutine. With `Journal` it never suspends, and runs without an event loop, as blocking code would.
+"""
+
+import asyncio
+import gc
+import inspect
+import time
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import journal
+from benchmarks.scale.wide.models import Inputs, Model
+
+SYNC, ASYNC = "`Journal`", "`AsyncJournal`"
+
+
+class Row(NamedTuple):
+    """The labels of one measurement."""
+
+    feature: str
+    call: str
+    interface: str
+    model: str
+
+
+@dataclass
+class Trial:
+    """One run of a script on a new journal. `directory` is for other files, such as logs and backups."""
+
+    location: str
+    directory: Path
+    interface: str
+    model: Model
+    size: int
+    inputs: Inputs
+    seconds: dict[Row, float] = field(default_factory=dict)
+
+    def run(self, script: Callable[["Trial"], Coroutine[Any, Any, None]]) -> None:
+        """Run a script, which fills `seconds`."""
+        if self.interface == ASYNC:
+            asyncio.run(script(self))
+            return
+        with suppress(StopIteration):
+            script(self).send(None)
+            raise RuntimeError(f"{script.__module__} needs an event loop, although it uses a blocking journal")
+
+    @contextmanager
+    def timed(self, feature: str, call: str, interface: str | None = None) -> Iterator[None]:
+        """Time a block. It doesn't pay for collecting the garbage of earlier blocks."""
+        gc.freeze()
+        try:
+            started = time.perf_counter()
+            yield
+            row = Row(feature, call, interface or self.interface, self.model.name)
+            self.seconds[row] = time.perf_counter() - started
+        finally:
+            gc.unfreeze()
+
+    @asynccontextmanager
+    async def opened(self, **options: Any) -> AsyncIterator[Any]:
+        """Open the journal with empty caches."""
+        open_journal: Any = journal.open_async if self.interface == ASYNC else journal.open
+        async with entered(open_journal(self.location, events=self.model.order, create=True, **options)) as j:
+            yield j
+
+    def returning(self, value: Any) -> Callable[[], Any]:
+        """Return an instant effect, which is `async def` for an `AsyncJournal`."""
+
+        async def effect() -> Any:
+            return value
+
+        return effect if self.interface == ASYNC else lambda: value
+
+
+async def done(result: Any) -> Any:
+    """Return the result of a call of either journal."""
+    return await result if inspect.isawaitable(result) else result
+
+
+async def listed(items: Any) -> list[Any]:
+    """Return the items of an iterator of either journal."""
+    return [item async for item in items] if hasattr(items, "__aiter__") else list(items)
+
+
+@asynccontextmanager
+async def entered(manager: Any) -> AsyncIterator[Any]:
+    """Enter a context manager of either journal."""
+    if hasattr(manager, "__aenter__") and not isinstance(manager, journal.Journal):
+        async with manager as value:
+            yield value
+    else:
+        with manager as value:
+            yield value
+
+
+def expect(what: str, found: object, expected: object) -> None:
+    """End the run if a stage has not done its work, which would only make it look fast."""
+    if found != expected:
+        raise RuntimeError(f"{what}: expected {expected}, but found {found}")
