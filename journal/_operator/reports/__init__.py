@@ -8,6 +8,7 @@ cursor_advice       what an operator should do about the reason in a cursor's st
 cursor_failures     what a saved failure means now, and when it needs an operator
 cursors             how far each saved cursor is behind, and what blocks it
 details             one effect, and the effects that need an operator
+effect_lists        what a long list of effects says about each one
 effect_states       the name of an effect's state for an operator, and the advice for it
 headline            the sentence that sums up a status
 key_names           what an effect does, as far as its key shows that
@@ -21,7 +22,6 @@ permanent_failures  the permanent failures of consumers
 restore_steps       the short form of the restore checklist
 runs                the kinds of effect that have failed, or were unwanted, ten times in a row
 stalls              the consumers that hang, crash or do not run
-successes           the events of successful effects, read in pages for a long listing
 timers              what is wrong with the timers, and what to do about it
 waiting             the events that wait in a consumer with several workers, and how many of them a status reads
 
