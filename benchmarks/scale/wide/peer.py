@@ -1,5 +1,7 @@
 """A large pydantic state in the optional `eventsourcing` library."""
 
+# mypy: allow-subclassing-any, allow-untyped-decorators
+
 from typing import Any
 from uuid import UUID
 
