@@ -104,6 +104,7 @@ def test_reports_read_neither_the_events_behind_a_stream_nor_their_dismissals(tm
     waiting = measure(tmp_path)
     with journal.open(tmp_path) as j:
         tenants = Tenants(j)
+        tenants.fail("ann")  # Otherwise the consumer would send some events before they are dismissed.
         with tenants.running():
             j.admin.dismiss_stream("hooks", "ann", **BY)
             tenants.catch_up()
