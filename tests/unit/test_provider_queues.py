@@ -248,7 +248,7 @@ def test_healthy_events_go_before_trials_but_cannot_starve_them() -> None:
     consumer = after_an_outage(2, waiting=5)
     consumer.serve("mail")
     consumer.add("mail", count=20)
-    order = []
+    order: list[str | None] = []
     while len(order) < 18:
         turn = consumer.scheduler.take(consumer.now)
         assert turn is not None

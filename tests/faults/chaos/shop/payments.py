@@ -9,7 +9,8 @@ from typing import Final, NamedTuple
 from journal import Journal
 from tests.faults.chaos.faults import Faults
 from tests.faults.chaos.provider import Outcome, Provider
-from tests.faults.chaos.shop.shop import CURSOR, DEBIT, PAYMENTS
+from tests.faults.chaos.shop.conditions import DEBIT
+from tests.faults.chaos.shop.shop import CURSOR, PAYMENTS
 from tests.faults.chaos.supervisor import Deck
 
 CYCLE_SECONDS_MAX: Final = 60
