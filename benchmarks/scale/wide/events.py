@@ -42,12 +42,12 @@ async def _write(trial: Trial, j: Any) -> None:
         for stream, key, order in operations:
             await done(j.execute(place, stream, order, key=key))
     with trial.timed(GROWING, "`append_all`"):
-        await done(j.append_all("wishlist-1", batch[: size // 5]))
+        await done(j.append_all("wishlist-1", batch[: size // 3]))
 
 
 async def _read(trial: Trial, j: Any, by_coupon: journal.Tag) -> None:
     size = trial.size
-    total = size // 2 * 2 + size * 2 + size // 5
+    total = size // 2 * 2 + size * 2 + size // 3
     with trial.timed("Reads", "`read`, the whole log"):
         events = await listed(j.read())
     expect("events in the log", len(events), total)
@@ -67,7 +67,7 @@ async def _read(trial: Trial, j: Any, by_coupon: journal.Tag) -> None:
             await done(j.load(stream))
     with trial.timed(GROWING, "`load`, from its events"):
         loaded = await done(j.load("wishlist-1"))
-    expect("lines in the wishlist", len(trial.model.field(loaded.state, "lines")), size // 5)
+    expect("lines in the wishlist", len(trial.model.field(loaded.state, "lines")), size // 3)
 
 
 async def _record_results(trial: Trial, j: Any) -> None:

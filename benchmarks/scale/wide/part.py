@@ -14,7 +14,7 @@ from benchmarks.scale.wide.models import DATACLASS, MODELS, Inputs, Model
 from benchmarks.scale.wide.trial import ASYNC, SYNC, Row, Trial
 from benchmarks.support import backends, measure
 
-_SIZE, _SIZE_QUICK = 100, 5
+_SIZE, _SIZE_QUICK = 60, 5
 _FACTOR = 10
 _RATIO_MAX = 12
 _ROUNDS_MAX = 3
