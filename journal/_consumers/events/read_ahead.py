@@ -53,6 +53,7 @@ class ReadAhead:
         self._ctx = ctx
         self._page = _Page()
         self._streak = 0  # the lookups that have found all of their effects, since the last read ahead
+        self._events_min = _EVENTS_MIN  # It doubles with each read ahead, until one has been useful.
         self._has_event_keys = False
         self._words: tuple[object, ...] = ()
 
@@ -65,14 +66,16 @@ class ReadAhead:
         if None in rows or not is_latest or self._ctx.monotonic() >= page.expires_at:
             return None
         self._streak += 1
+        self._events_min = _EVENTS_MIN
         return rows
 
     def read(self, calls: list[EffectCall], reader: _storage.Reader) -> list[_storage.Row | None]:
         """Read the rows of one event's effects. After a few settled events, also read those of the next ones."""
         keys = [call.row_key for call in calls]
-        count = min(grown(self._streak), _storage.PAGE_RECORDS)
-        if all(map(self._learn_prefix, calls)) and count >= _EVENTS_MIN:
+        if all(map(self._learn_prefix, calls)) and grown(self._streak) >= self._events_min:
+            count = min(grown(self._streak), _storage.PAGE_RECORDS)
             self._streak = 0
+            self._events_min *= 2
             with contextlib.suppress(CorruptRecordError):  # It may be another event's, which reports it in its turn.
                 return self._read_with_next(keys, calls[0].event_position, count, reader)
         rows = reader.get(keys)
@@ -96,14 +99,14 @@ class ReadAhead:
         events = self.events
         start = max(bisect_right(events, position, key=attrgetter("position")) - 1, 0)
         restored_at = self._ctx.store.restored_at
+        expires_at = self._ctx.monotonic() + FRESH_SECONDS  # The reply may take long, and be old when it arrives.
         locate = methodcaller("locate", self._ranges(events[start : start + count]), _EFFECTS_PER_PREFIX)
         rows: list[_storage.Row | None]
         head, rows, located = _storage.read_together(reader, methodcaller("head"), methodcaller("get", keys), locate)
-        expires_at = self._ctx.monotonic() + FRESH_SECONDS
         row_keys = {position: key for found in located for key, position in found.items()}
         # Unlike `get`, this read ends early if the results are large.
         records = reader.read_records(sorted(row_keys)) if row_keys else []
-        accepted = {key: row for row in records if (key := _accepted_key(row)) and row_keys.get(row.position) == key}
+        accepted = {row_keys[row.position]: row for row in records if _is_success(row, row_keys.get(row.position))}
         self._page = _Page(accepted, head, restored_at, expires_at)
         return rows
 
@@ -115,9 +118,8 @@ class ReadAhead:
         return [(prefix, _storage.prefix_end(prefix)) for prefix in prefixes]
 
 
-def _accepted_key(row: _storage.Row) -> bytes | None:
-    """Return the key of the index row that should lead to a record, if that is an intact success."""
+def _is_success(row: _storage.Row, row_key: bytes | None) -> bool:
+    """Return whether a record is an intact success, and belongs to the index row that has led to it."""
     entry = row.record
-    if row.problem is None and type(entry) is StoredEffectEvent and entry.phase is ACCEPTED:
-        return _storage.EFFECTS + _storage.shorten(entry.key)
-    return None
+    is_accepted = row.problem is None and type(entry) is StoredEffectEvent and entry.phase is ACCEPTED
+    return is_accepted and row_key in _storage.index_keys(entry)

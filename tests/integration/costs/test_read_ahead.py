@@ -50,6 +50,18 @@ def test_settled_events_share_their_round_trips(
     assert counts["trips"] <= 0.03 * EVENTS
 
 
+def test_reading_ahead_in_vain_adds_few_round_trips(postgres_url: str, counts: Counter[str]) -> None:
+    def intents(event: Committed) -> list[Intent]:
+        return [Intent((event.stream, event.op_id), str)]
+
+    with journal.open(postgres_url, create=True) as j:
+        j.append_all("orders", [(str(number), "placed") for number in range(300)])
+        j.recover(0, intents=intents)
+        counts.clear()
+        assert j.recover(0, intents=intents).reused == 300
+    assert counts["trips"] <= 320
+
+
 def test_entries_of_different_streams_share_a_commit(
     postgres_url: str, postgres_server: str, counts: Counter[str]
 ) -> None:
