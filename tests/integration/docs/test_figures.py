@@ -127,9 +127,11 @@ def test_latency_in_the_shorter_run_with_failing_tenants_matches() -> None:
 
 
 def test_latency_during_an_outage_matches() -> None:
-    rows = [row for row in saved("latency/outage", "One provider's outage") if row[0].endswith(", second step")]
+    rows = saved("latency/outage", "An outage of payments")
+    cases = zip(rows[0::3], rows[1::3], rows[2::3], strict=True)
 
-    assert [[case.partition(",")[0], *rest] for case, *rest in select(rows, 0, 1, 2, 3, 5)] in quoted_tables()
+    expected = [[named[0], *named[3:6], unnamed[3], dbos[3], dbos[5]] for named, unnamed, dbos in cases]
+    assert expected in quoted_tables()
 
 
 def test_latency_beside_slow_effects_matches() -> None:
