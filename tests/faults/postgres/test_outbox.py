@@ -75,7 +75,7 @@ j.drain()
 """
 
 
-@pytest.mark.parametrize("moment, logged", [("before", 0), ("after", 1)])
+@pytest.mark.parametrize("moment, logged", [("before", 0), ("after", 3)])
 def test_drainer_killed_at_its_commit_leaves_each_entry_in_one_place(
     postgres_url: str, moment: str, logged: int
 ) -> None:
