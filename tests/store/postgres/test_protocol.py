@@ -51,6 +51,7 @@ def open_journal(postgres_url: str) -> Iterator[Open]:
         yield lambda **options: stack.enter_context(journal.open(postgres_url, create=True, grace=0, **options))
 
 
+@pytest.mark.usefixtures("no_timed_work")
 def test_round_trips(open_journal: Open, network: Network) -> None:
     j, trips = open_journal(), network.round_trips
 
@@ -65,7 +66,7 @@ def test_round_trips(open_journal: Open, network: Network) -> None:
     assert trips(lambda: j.append_all("s", [(str(n), n) for n in range(20)])) == 1
     start, first_states = 1, 1
     assert trips(recover) == start + first_states + 2 * 20
-    assert trips(recover) == start + 20
+    assert trips(recover) == start + 6  # two events alone, and then two reads ahead
 
 
 @pytest.mark.parametrize("faults, round_trips", [([], 1), (["request"], 2), (["reply"], 2)])
