@@ -342,7 +342,6 @@ class Store(Reader, Protocol):
         owner: The ID under which this handle writes intents; 0 if it is read-only.
         is_restored: Whether there may be a row under `RESTORED_KEY`.
         is_remote: Whether reads wait for the network, and so must not run on an event loop.
-        has_old_routines: Whether the server had the SQL routines of an earlier release when this store was opened.
         is_new: Whether opening this store created a durable journal.
         closed_reason: Why the store can no longer be used. Its methods then raise `JournalClosedError`.
     """
@@ -352,7 +351,6 @@ class Store(Reader, Protocol):
     owner: int
     is_restored: bool
     is_remote: bool = False
-    has_old_routines: bool = False
     is_new: bool = False
     closed_reason: str | None
 
