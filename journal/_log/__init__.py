@@ -11,7 +11,7 @@ An event is an `OperationRecord` in the log. These index tables of `journal._sto
 These data tables are written explicitly:
 
     SNAPSHOTS   a stream's state at some sequence; only a cache until the stream is compacted
-    CURSORS     the positions that readers have saved, which hold back compaction
+    CURSORS     the positions that readers have saved, which limit compaction
     DELETIONS   the payloads that a compaction still has to drop
     OUTBOX      events that an application's transaction has committed, and that are not in the log yet
     HELD        entries of `OUTBOX` that wait for a handle with `validate` or `authorize`

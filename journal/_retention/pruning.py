@@ -34,7 +34,7 @@ def prune_effects(ctx: requests.Context, older_than: Any, keep: Any) -> requests
         check_function(keep, "keep", ("record",))
     yield _storage.Write(space_class=_storage.SpaceClass.CLEANUP)  # a read-only handle raises before `keep` is called
     handled, slowest = yield from requests.Read(slowest_cursor, is_long=True)
-    count = held = 0
+    count = needed = 0
     for table in (_storage.EFFECTS, _storage.STEPS):
         start = table
         while rows := (yield from requests.Read(partial(_read_page, table, start), is_long=True)):
@@ -44,13 +44,13 @@ def prune_effects(ctx: requests.Context, older_than: Any, keep: Any) -> requests
                 if row.record.at >= settled_before:
                     continue
                 if row.position > handled:
-                    held += yield from _may_prune(row, None)
+                    needed += yield from _may_prune(row, None)
                 elif (yield from _may_prune(row, keep)):
                     old.append(row)
             count += yield from _prune(old, ctx.now())
     fields = {"count": count, "settled_before": settled_before}
-    if held and slowest:
-        yield requests.Log("warning", "effects_pruned", fields | {"held": held, "consumer": slowest})
+    if needed and slowest:
+        yield requests.Log("warning", "effects_pruned", fields | {"held": needed, "consumer": slowest})
     elif count:
         yield requests.Log("info", "effects_pruned", fields)
     return count

@@ -278,7 +278,7 @@ def test_unfinished_effect_keeps_the_rest_of_its_stream(j: Journal, clock: Clock
     assert forget(j).events == (2 if leave is leave_failed else 0)
 
 
-def test_stream_stays_held_in_later_batches(j: Journal, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stream_is_still_kept_in_later_batches(j: Journal, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("journal._retention.forgetting.BATCH_ROWS_MAX", 1)
     leave_open(j, add(j, "first").effect_key("send"))
     j.append_all("mail/a", [(str(number), {}) for number in range(40)])
@@ -357,7 +357,7 @@ def test_duplicate_keeps_its_event_until_it_is_acknowledged(j: Journal, clock: C
 
 
 @both_apis
-def test_kept_is_bounded_and_held_streams_cause_a_warning(open_journal: Open, clock: Clock) -> None:
+def test_kept_is_bounded_and_kept_streams_cause_a_warning(open_journal: Open, clock: Clock) -> None:
     j = open_journal(logger=(logger := RecordingLogger()))
     j.append_across([(f"mail/{number}", "1", {}) for number in range(13)])
     send(j, DeclinedError())
@@ -371,7 +371,7 @@ def test_kept_is_bounded_and_held_streams_cause_a_warning(open_journal: Open, cl
     assert summaries == [("warning", 0, 13), ("info", 13, 0)]
 
 
-def test_prune_effects_logs_the_cursor_that_holds_it_back(open_journal: Open, clock: Clock) -> None:
+def test_prune_effects_logs_the_cursor_that_blocks_it(open_journal: Open, clock: Clock) -> None:
     j = open_journal(logger=(logger := RecordingLogger()))
     catch_up(j)
     add(j)

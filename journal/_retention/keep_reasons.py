@@ -50,7 +50,7 @@ class Reason(msgspec.Struct, frozen=True, order=True):
     name: str = ""
 
 
-class Holds:
+class KeepReasons:
     """What needs events anywhere in the journal. Batches share it for as long as it `is_current`.
 
     Attributes:
