@@ -45,15 +45,6 @@ def has_address_space(size: int) -> bool:
     return False
 
 
-def python_programs() -> list[str]:
-    """Return the usual paths of this installation's interpreter, for use if `sys.executable` is another program."""
-    if sys.platform == "win32":
-        return [os.path.join(sys.base_exec_prefix, "python.exe")]
-    else:
-        name = f"python{sys.version_info.major}.{sys.version_info.minor}{sys.abiflags}"
-        return [os.path.join(prefix, "bin", name) for prefix in (sys.exec_prefix, sys.base_exec_prefix)]
-
-
 def uptime_ns() -> int:
     """Return a monotonic time that includes the periods in which the machine was suspended."""
     if sys.platform == "win32":

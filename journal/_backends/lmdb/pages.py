@@ -19,7 +19,7 @@ import lmdb.verify
 import msgspec
 
 from journal._backends.lmdb import paths
-from journal._support import files, processes
+from journal._support import files
 from journal.errors import JournalBusyError, JournalFullError, UnsupportedFormatError
 from journal.values import Finding
 
@@ -49,6 +49,7 @@ _PARSE_ERRORS: Final = (
     ValueError,
     RecursionError,
 )
+_FROZEN_MESSAGE: Final = "a frozen application cannot start the verifying process. Run `journal store verify` instead"
 _MAIN: Final = (
     "import sys; sys.path[:] = sys.argv[2:]; from journal._backends.lmdb.verify_main import main; main(sys.argv[1])"
 )
@@ -94,15 +95,12 @@ def verify_directory(directory: str) -> Iterator[Finding]:
 
 def _run_verifier(directory: str, data_bytes: int) -> tuple[list[str], str]:
     """Return the output of the subprocess and a description of how it ended."""
-    programs = processes.python_programs()
-    # Under uWSGI or in a frozen application, sys.executable would start the application again.
-    if os.path.basename(sys.executable or "").startswith(("python", "pypy")):
-        programs.insert(0, sys.executable)
-    program = next((program for program in programs if os.access(program, os.X_OK)), programs[0])
+    if getattr(sys, "frozen", False):  # sys.executable would start the application again.
+        raise ChildProcessError(errno.ECHILD, _FROZEN_MESSAGE, directory)
     timeout = _TIMEOUT_SECONDS + data_bytes // _BYTES_PER_SECOND_MIN
     try:
         result = subprocess.run(  # noqa: S603 - runs this package in this interpreter
-            [program, "-P", "-c", _MAIN, directory, *map(str, sys.path)],
+            [sys.executable, "-P", "-c", _MAIN, directory, *map(str, sys.path)],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

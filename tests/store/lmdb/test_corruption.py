@@ -275,6 +275,13 @@ def test_death_of_the_subprocess_is_never_a_clean_result(
             list(journal.verify(golden))
 
 
+def test_frozen_application_is_not_started_again_to_verify(golden: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sys.frozen", True, raising=False)
+
+    with pytest.raises(ChildProcessError, match="journal store verify"):
+        list(journal.verify(golden))
+
+
 @pytest.mark.parametrize("index", [0, 1, 2])
 @pytest.mark.parametrize("offset, mask", [(1, 0xFF), (2, 1), (-1, 1)])
 def test_effects_raises_for_a_corrupt_index_row(tmp_path: Path, index: int, offset: int, mask: int) -> None:
