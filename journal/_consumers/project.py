@@ -75,7 +75,7 @@ class Projection(Consumer):
                 return
 
     def _has_enqueued_events(self, store: _storage.Store) -> bool:
-        read_entries = partial(outbox.first_page, start=_storage.HELD)
+        read_entries = partial(outbox.first_page, start=_storage.UNCHECKED)
         (entries,) = _storage.read_together(store.recent(), read_entries)
         return bool(entries)
 

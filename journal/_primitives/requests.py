@@ -22,7 +22,7 @@ import msgspec
 
 from journal._codec.payloads import Codec
 from journal._format.records import CursorRow, Guarantee, StoredEffectEvent
-from journal._storage import HELD, Decision, Store
+from journal._storage import UNCHECKED, Decision, Store
 from journal._support.generics import Answered, T
 from journal._support.tracing import Tracing
 from journal.errors import (
@@ -65,7 +65,7 @@ class Context(msgspec.Struct, kw_only=True):
         is_async: Whether callbacks may be coroutine functions.
         uncertain_after_grace: Whether `grace` also delays an uncertain outcome, and not only another attempt.
         drains_outbox: Whether the handle is writable and its outbox can have entries.
-        outbox_start: Where to poll for entries: `OUTBOX` if the handle last lacked a required check, or else `HELD`.
+        outbox_start: Where to poll for entries: `OUTBOX` if the handle last lacked a required check, else `UNCHECKED`.
         held_effects: By encoded key, the `RestoredRow.version` at which a held effect had nothing left to look up.
         unrecorded: By encoded key, the `RELEASED` records whose commit failed. This handle acts as if they were stored.
         unsent: `(intent, record that ends it)` pairs to commit once the store is available, keyed by `id(pair)`.
@@ -94,7 +94,7 @@ class Context(msgspec.Struct, kw_only=True):
     run_timeout: float | None = None
     is_async: bool = False
     drains_outbox: bool = False
-    outbox_start: bytes = HELD
+    outbox_start: bytes = UNCHECKED
     held_effects: dict[bytes, int] = {}
     unrecorded: dict[bytes, StoredEffectEvent] = {}
     unsent: dict[int, tuple[StoredEffectEvent, StoredEffectEvent]] = {}

@@ -40,11 +40,11 @@ from journal._retention import dependents, history
 from journal._retention.deletion import erased_operation
 from journal._storage import (
     EPOCHS,
-    HELD,
     OPEN,
     OUTBOX,
     REFUSED,
     SNAPSHOTS,
+    UNCHECKED,
     UNRESOLVED,
     Conflict,
     Decision,
@@ -142,8 +142,8 @@ def _mark_stream(reader: Reader, stream: str, at: int) -> Write:
 def _check_drained(stream: str, reader: Reader) -> None:
     """Raise if an entry of a stream waits in the outbox. Deleting it would lose work."""
     # Scan the tables in the order in which entries move. Otherwise another handle could move an entry from `OUTBOX`
-    # to `HELD` between the scans. We would miss it, and its content would be appended after the erasure.
-    for table in (OUTBOX, HELD):
+    # to `UNCHECKED` between the scans. We would miss it, and its content would be appended after the erasure.
+    for table in (OUTBOX, UNCHECKED):
         for entry in map(entry_of, scan_all(reader, table)):
             if entry.stream == stream:
                 reason = (

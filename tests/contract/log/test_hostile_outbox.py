@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from journal import Journal
-from journal._storage import HELD, OUTBOX, REFUSED, pack_u64
+from journal._storage import OUTBOX, REFUSED, UNCHECKED, pack_u64
 from tests.contract.conftest import Facade, SyncFacade
 from tests.support.outbox import stored_entry
 from tests.support.rows import commit
@@ -99,15 +99,15 @@ def test_value_above_the_limit_is_malformed(plant: Plant, monkeypatch: pytest.Mo
     assert "longer than 3 bytes" in only_reason(j)
 
 
-@pytest.mark.parametrize("table, reason", [(HELD, "EVIL"), (REFUSED, "EVIL" * 1000)], ids=["held", "refused"])
+@pytest.mark.parametrize("table, reason", [(UNCHECKED, "EVIL"), (REFUSED, "EVIL" * 1000)], ids=["unchecked", "refused"])
 def test_reason_that_no_handle_has_written_is_not_listed(plant: Plant, table: bytes, reason: str) -> None:
     j = plant(stored_entry(reason=reason), table=table)
 
     assert "EVIL" not in only_reason(j)
 
 
-def test_held_entry_without_a_valid_time_is_not_overdue(plant: Plant) -> None:
-    j = plant(stored_entry(at=-1), table=HELD)
+def test_unchecked_entry_without_a_valid_time_is_not_overdue(plant: Plant) -> None:
+    j = plant(stored_entry(at=-1), table=UNCHECKED)
 
     status = j.admin.status()
 

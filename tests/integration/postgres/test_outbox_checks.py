@@ -112,7 +112,7 @@ def test_reader_leaves_events_to_the_service(
         assert [(each.data, each.metadata) for each in service.admin.outbox() if each.reason] == [(-9, {"via": "web"})]
 
 
-def test_idle_service_takes_held_events_in_order(
+def test_idle_service_takes_unchecked_events_in_order(
     open_service: OpenService, postgres_url: str, postgres_server: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("journal._backends.postgres.owners.HEARTBEAT_SECONDS", 0.05)
@@ -142,7 +142,7 @@ def test_removed_check_needs_an_operator_until_it_is_replaced(
         assert list(j.store.verify()) == []
         assert "drain(replace_checks=True)" in run("status", postgres_url).output
         with mounted(j) as client:
-            assert "The outbox holds 1 event" in client.get("").text
+            assert "The outbox keeps 1 event" in client.get("").text
 
         assert j.drain(replace_checks=True) == 1
         enqueue(j, postgres_server, -2)
@@ -150,7 +150,7 @@ def test_removed_check_needs_an_operator_until_it_is_replaced(
         assert not j.admin.status().needs_operator
 
 
-def test_entry_that_has_just_been_admitted_is_not_held(postgres_url: str, postgres_server: str, races: Races) -> None:
+def test_entry_that_has_just_been_admitted_is_not_deferred(postgres_url: str, postgres_server: str, races: Races) -> None:
     journal.open(postgres_url, create=True, authorize=no_debt).close()
     with journal.open(postgres_url) as reader:
         enqueue(reader, postgres_server, 1)
@@ -161,7 +161,7 @@ def test_entry_that_has_just_been_admitted_is_not_held(postgres_url: str, postgr
         assert list(reader.admin.outbox()) == []
 
 
-def test_entry_is_not_held_for_a_check_that_has_just_been_removed(
+def test_entry_is_not_deferred_for_a_check_that_has_just_been_removed(
     postgres_url: str, postgres_server: str, races: Races, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     journal.open(postgres_url, create=True, authorize=no_debt).close()
@@ -176,7 +176,7 @@ def test_entry_is_not_held_for_a_check_that_has_just_been_removed(
         assert [event.data for event in reader.read()] == [1]
 
 
-def test_stream_is_not_erased_while_one_of_its_entries_is_held(postgres_url: str, postgres_server: str) -> None:
+def test_stream_is_not_erased_while_one_of_its_entries_is_unchecked(postgres_url: str, postgres_server: str) -> None:
     journal.open(postgres_url, create=True, authorize=no_debt).close()
     with journal.open(postgres_url) as reader:
         reader.append("ann", 0, op_id="0")

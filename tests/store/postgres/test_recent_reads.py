@@ -18,7 +18,7 @@ from journal._effects.ledger import phase_prefix
 from journal._format.records import FAILED, INTENT
 from journal._log.cursors import cursor_key
 from journal._runtime.handle import import_postgres
-from journal._storage import CURSORS, EPOCHS, HELD, OUTBOX, RESTORED_KEY, STREAMS, prefix_end
+from journal._storage import CURSORS, EPOCHS, OUTBOX, RESTORED_KEY, STREAMS, UNCHECKED, prefix_end
 from journal.errors import JournalError
 from tests.support.operators import BY
 from tests.support.postgres import connect
@@ -102,7 +102,7 @@ class History:
             [
                 query("head"),
                 query("get", keys=[*map(cursor_key, NAMES), RESTORED_KEY, EPOCHS + b"ann", STREAMS + b"eve"]),
-                query("scan", low=HELD, high=prefix_end(OUTBOX), count=256),
+                query("scan", low=UNCHECKED, high=prefix_end(OUTBOX), count=256),
                 scan("scan", phase_prefix(INTENT), 8),
                 scan("scan", phase_prefix(FAILED), 2),
                 scan("scan_back", CURSORS, 1),
