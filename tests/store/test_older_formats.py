@@ -3,11 +3,13 @@
 import contextlib
 import gzip
 import shutil
+import zlib
 from collections.abc import Callable, Iterator
 from fractions import Fraction
 from pathlib import Path
 from typing import Any
 
+import lmdb
 import msgspec
 import pytest
 
@@ -25,6 +27,7 @@ from tests.support.restores import Placed, Shop
 from tests.support.usernames import CASE_SENSITIVE, Registered, check_taken, lowercasing, register
 
 REFUSAL = "found format 7. This version cannot read or migrate an older format. Open it with the version that wrote it"
+HEADER_KEY = b"\x01journal"
 
 
 @pytest.fixture(params=["lmdb", pytest.param("postgres", marks=[pytest.mark.postgres, pytest.mark.slow])])
@@ -76,6 +79,19 @@ def test_format_7_is_refused_and_left_unchanged(format_7: str, tmp_path: Path) -
 
     assert contents(format_7) == before
     assert not (target / "data.mdb").exists()
+
+
+@pytest.mark.parametrize("version, found", [(1, "format 1"), (2, "format 2"), (8, "a corrupt header")])
+def test_header_with_a_big_endian_checksum_is_named_only_if_its_format_had_one(version, found, tmp_path):
+    header = msgspec.msgpack.encode([version, "ab" * 16, 0])
+    with lmdb.open(str(tmp_path)) as environment, environment.begin(write=True) as txn:
+        txn.put(HEADER_KEY, header + zlib.crc32(HEADER_KEY + header).to_bytes(4, "big"))
+    before = contents(str(tmp_path))
+
+    with pytest.raises(UnsupportedFormatError, match=rf"found {found}\."):
+        journal.open(tmp_path)
+
+    assert contents(str(tmp_path)) == before
 
 
 @pytest.mark.slow
