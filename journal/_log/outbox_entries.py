@@ -130,7 +130,7 @@ def _is_for_job(entry: OutboxRow) -> bool:
 def check_is_event(entry: OutboxRow) -> None:
     """Raise `ValueError` for an entry that an `App` has enqueued. Stored as an event, its job would never run."""
     if _is_for_job(entry):
-        raise ValueError("the entry is for a job of an App. Version 1.0.0rc6 is the last one that can run it")
+        raise ValueError("the entry is for a job of an App, which this version cannot run")
 
 
 def check_unambiguous(payload: bytes) -> None:

@@ -108,4 +108,4 @@ def test_job_in_the_outbox_is_rejected_and_kept(postgres_url: str, tmp_path: Pat
         assert [event.op_id for event in j.read()] == ["first", "before", "after"]
         (entry,) = j.admin.outbox()
         assert (entry.stream, entry.op_id) == ("welcome", "ann")
-        assert "1.0.0rc6" in str(entry.reason)
+        assert "a job of an App" in str(entry.reason)
