@@ -3,7 +3,6 @@
 locks, files, processes  every call that depends on the operating system: 64-bit Linux, macOS or Windows
 system                   what those three share
 imports                  late imports that are safe during a fork
-shadowing                detects an application's module that is also called `recovery`
 sizes                    the limits and defaults of the public API
 times                    converts times and durations without using the arithmetic of a subclass
 redaction                formats exceptions without their secrets, and escapes untrusted text
@@ -11,10 +10,9 @@ tracing                  the interface through which a tracing library follows a
 contexts                 context managers that leave an application's exception unchanged
 marks                    notes on an exception object where it came from
 generics                 the type variables that modules share
-exports                  shows public names under the module from which programs import them
 databases                one interface to the transactions of each database library
 django_connections       distinguishes the Django connections of a caller from those of the library
 
-`locks`, `files`, `processes`, `system`, `shadowing`, `databases` and `django_connections` may do I/O, and only packages
-that may do I/O themselves can import them. Any package can use the other modules.
+`locks`, `files`, `processes`, `system`, `databases` and `django_connections` may do I/O, and only packages that may do
+I/O themselves can import them. Any package can use the other modules.
 """
