@@ -15,7 +15,7 @@ from tests.support import postgres
 from tests.support.releases import CONTINUED_RELEASES, FIRST_STABLE, RELEASE_NAMES, STORES, archive_path, fixtures_of
 
 TABLES = DATA_TABLES | INDEX_TABLES
-POSTGRES_TABLES = {"outbox", "held", "refused"}
+POSTGRES_TABLES = {"outbox", "unchecked", "refused"}
 """Only PostgreSQL has `enqueue`."""
 
 MACHINE_PATH = re.compile(rb"/(?:tmp\w*|var|dev|home|root|Users|usr|opt|mnt|work)/[\w./-]*")
