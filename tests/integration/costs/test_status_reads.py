@@ -16,6 +16,7 @@ from tests.integration.ui.support import mounted
 from tests.support.cli import run
 from tests.support.stubs import Stub
 from tests.support.tenants import BY, EAGER, PATIENT, Tenants
+from tests.support.threads import wait_until
 
 Measure = Callable[[Path], dict[str, int]]
 
@@ -106,7 +107,9 @@ def test_reports_read_neither_the_events_behind_a_stream_nor_their_dismissals(tm
         tenants = Tenants(j)
         tenants.fail("ann")  # Otherwise the consumer would send some events before they are dismissed.
         with tenants.running():
-            j.admin.dismiss_stream("hooks", "ann", **BY)
+            # A consumer retries at its start, and an event can't be dismissed while its effect is running.
+            wait_until(lambda: tenants.status().waiting[0].attempts == 2)
+            assert j.admin.dismiss_stream("hooks", "ann", **BY).events == count
             tenants.catch_up()
         assert len(tenants.status().actions) == 1_000
     dismissed = measure(tmp_path)
