@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Final
 
 from journal import _storage as store
 from journal._effects import ledger
@@ -11,6 +12,11 @@ from journal._format import records
 from journal._format.records import StoredEffectEvent
 from journal._primitives.rows import all_rows
 from journal._storage import PENDING_OUTCOMES, Reader, Row
+
+DUPLICATE: Final = (
+    "has happened twice, or succeeded after it was recorded as failed; "
+    "use `journal effects acknowledge` once you have dealt with that"
+)
 
 
 def read_duplicates(
@@ -25,6 +31,11 @@ def read_duplicates(
         is_dealt_with = _was_cleared(reader, late, state) or _was_adopted(reader, late, state)
         if not is_dealt_with:
             yield late, state
+
+
+def duplicated_keys(reader: Reader) -> set[bytes]:
+    """Return the encoded keys of the known duplicates that no operator has acknowledged."""
+    return {state.record.key for _, state in read_duplicates(reader)}
 
 
 def _was_cleared(reader: Reader, late: Row[StoredEffectEvent], state: Row[StoredEffectEvent]) -> bool:

@@ -10,11 +10,11 @@ from journal import _storage
 from journal._consumers.progress import lag
 from journal._consumers.repairs import cursor_actions
 from journal._effects import reading as effect_reading
+from journal._effects.duplicates import duplicated_keys
 from journal._format.records import ACCEPTED, CLEARED, PrunedRecord, StepRecord, StoredEffectEvent
 from journal._log.cursors import SavedCursor, read_cursors
 from journal._primitives import requests
 from journal._primitives.validation import check_function, check_timedelta, nanoseconds
-from journal._retention import dependents
 from journal._retention.history import read_versions
 from journal.errors import JournalFullError
 from recovery.retry import to_seconds
@@ -124,7 +124,7 @@ def _decide_prune(
     rewrites: dict[int, PrunedRecord] = {}
     examined = 0
     late_events = effect_reading.read_late_events(reader)
-    duplicated = dependents.duplicated_keys(reader)
+    duplicated = duplicated_keys(reader)
     for state, current in zip(states, reader.get([state.key for state in states]), strict=True):
         if len(rewrites) >= PRUNE_EVENTS_MAX:
             break

@@ -1,4 +1,4 @@
-"""An operator's decisions: `resolve` and `clear_effect`."""
+"""`resolve`, with which an operator records the outcome of an effect."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from journal._codec.errors import ValueRejectedError
 from journal._codec.keys import encode_key
 from journal._consumers.repairs import cursor_actions, resolutions
-from journal._effects import tombstones
 from journal._effects.after_restore import logged_effects
 from journal._effects.after_restore.rules import DOUBTS
+from journal._effects.clearing import IS_HANDLED, reject_in_flight
 from journal._effects.duplicates import has_late_success
 from journal._effects.ledger import (
     advance,
@@ -23,13 +23,11 @@ from journal._effects.ledger import (
     is_handled,
     read_state,
     record_of,
-    row_keys,
 )
 from journal._effects.protocol import running_owner
 from journal._effects.reading import read_events, read_late_events
 from journal._format.records import (
     ACCEPTED,
-    CLEARED,
     ERASED,
     FAILED,
     INTENT,
@@ -41,10 +39,9 @@ from journal._format.records import (
     Phase,
     StoredEffectEvent,
 )
-from journal._primitives.requests import Acquire, Context, Read, Steps
+from journal._primitives.requests import Context, Read, Steps
 from journal._primitives.rows import combine
 from journal._primitives.validation import check_bool, check_int, check_reason
-from journal._retention import dependents
 from journal._storage import Decision, Reader, Receipt, Row, SpaceClass, Write
 from journal._support.redaction import error_text
 from journal._support.sizes import PROOF_BYTES_MAX
@@ -52,16 +49,11 @@ from journal.errors import (
     CorruptRecordError,
     EffectConflictError,
     EffectInFlightError,
-    EffectPrunedError,
     JournalUsageError,
     NotPerformed,
 )
 from journal.values import Accepted, Uncertain
 
-_IS_HANDLED: Final = (
-    "its failure was handled by on_permanent_failure and is final, because other work may have been undone. "
-    "To try again, use a new key"
-)
 _WAS_HANDLED: Final = (
     "the old logs show that it failed after the backup, and that on_permanent_failure has handled that. "
     "Resolve it as not performed, which records that failure again without sending the effect"
@@ -119,7 +111,7 @@ def _plan(
     if state is None or record is None:
         raise EffectConflictError(key, "it has no record to resolve. Check the key")
     if is_handled(state.record):
-        raise EffectConflictError(key, _IS_HANDLED, record)
+        raise EffectConflictError(key, IS_HANDLED, record)
     if record.position != expected_position:
         problem = f"it has changed (now at position {record.position}, expected {expected_position}). Read it again"
         raise EffectConflictError(key, problem, record)
@@ -130,7 +122,7 @@ def _plan(
             raise EffectConflictError(key, "it has no found result to accept. Give its outcome instead", record)
         fields["proof"] = state.record.proof
     if phase is FAILED:
-        yield from _reject_in_flight(ctx, key, state)
+        yield from reject_in_flight(ctx, key, state)
         yield from _reject_unended_attempt(ctx, key, state)
     entry = follow(state, phase, ctx.now(), VIA_RESOLVE, reason=reason, **fields)
     write = advance(state, [entry], SpaceClass.OUTCOME)
@@ -225,69 +217,6 @@ def _starts_or_ends_attempt(entry: StoredEffectEvent) -> bool:
         return True  # After a restore, a doubt is recorded with an intent that never runs.
     is_reported_by_run = entry.via is VIA_RUN and not entry.gave_up
     return entry.phase in (INTENT, RELEASED) or is_reported_by_run
-
-
-def clear_effect(ctx: Context, key: Any, reason: Any) -> Steps[None]:
-    """Clear an effect's key, so that it can be used again. See `Journal.clear_effect`."""
-    encoded_key = encode_key(key)
-    reason = check_reason(reason)
-    while True:
-        try:
-            state = yield from Read(partial(read_state, encoded_key=encoded_key))
-        except EffectPrunedError:
-            yield Decision(partial(_clear_tombstone, encoded_key, reason, ctx.now()))
-            return
-        if state is None or record_of(state) is None:
-            return
-        if is_handled(state.record):
-            raise EffectConflictError(key, _IS_HANDLED, record_of(state))
-        yield from _reject_in_flight(ctx, key, state)
-        lease = yield from Acquire(row_keys(encoded_key)[0], key, encoded_key, wait=False)
-        # Another call in this process holds the key, for example during a lookup. If we cleared the effect under it,
-        # its write would conflict, and it would take the key for new and run the effect again.
-        if lease is None:
-            own = yield from Read(lambda store: store.owner_status(ctx.store.owner))
-            raise EffectInFlightError(key, own.pid if own else 0, record_of(state))
-        try:
-            entry = follow(state, CLEARED, ctx.now(), reason=reason)
-            write = advance(state, [entry])
-            if isinstance((yield from Decision(partial(_unless_duplicated, key, state, write))), Receipt):
-                return
-        finally:
-            lease.release()
-
-
-def _unless_duplicated(key: Any, state: Row, write: Write, reader: Reader, _: Any) -> Write:
-    if state.record.key in dependents.duplicated_keys(reader):
-        raise EffectConflictError(key, f"it {dependents.DUPLICATE}", record_of(state))
-    return write
-
-
-def _reject_in_flight(ctx: Context, key: Any, state: Row) -> Steps[None]:
-    if owner := (yield from running_owner(ctx, state)):
-        raise EffectInFlightError(key, owner.pid, record_of(state), owner.host)
-
-
-def _clear_tombstone(encoded_key: bytes, reason: str, now: int, reader: Reader, _: Any) -> Write:
-    write = Write()
-    # Another process may have cleared the key since we saw the tombstone, and may be running the effect again. Write
-    # nothing in that case, or we would mark its new attempt as cleared.
-    for row in filter(None, reader.get(row_keys(encoded_key)[1:2])):
-        write = tombstones.remove_key(row, now)
-        write.records = [
-            StoredEffectEvent(
-                phase=CLEARED,
-                key=encoded_key,
-                at=now,
-                previous=0,
-                first_at=now,
-                attempts=0,
-                guarantee=row.record.guarantee,
-                owner=0,
-                reason=reason,
-            ),
-        ]
-    return write
 
 
 def _event_fields(ctx: Context, outcome: Any) -> tuple[Phase, dict[str, Any]]:
