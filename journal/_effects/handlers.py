@@ -25,8 +25,8 @@ def unrecorded_failure(call: EffectCall, state: ledger.State | None) -> str | No
 
     Either a restore has lost that record, or it could not be committed when the effect failed.
     """
-    if call.logged is not None:  # The old logs are newer than the restored state.
-        return call.logged.handled_failure or None
+    if call.restore.logged is not None:  # The old logs are newer than the restored state.
+        return call.restore.logged.handled_failure or None
     if state is not None and call.has_handler and ledger.is_handler_pending(state.record):
         return state.record.error or ""
     return None

@@ -19,19 +19,21 @@ from journal._primitives.requests import Read, Steps
 
 def is_logged_as_unconfirmed(call: EffectCall) -> bool:
     """Return whether the old logs of an effect that may have been repeated end in an unconfirmed permanent failure."""
-    if call.logged is None or not _may_have_been_repeated(call):
+    logged = call.restore.logged
+    if logged is None or not _may_have_been_repeated(call):
         return False
-    return bool(call.logged.failure) and call.logged.has_open_attempt
+    return bool(logged.failure) and logged.has_open_attempt
 
 
 def is_logged_in_doubt(call: EffectCall, state: ledger.State | None) -> bool:
     """Return whether the permanent failure in the old logs may have followed an attempt that succeeded."""
-    if call.logged is None:
+    logged = call.restore.logged
+    if logged is None:
         return False
     # Other effects are not repeated while in doubt, and so can fail in doubt only by giving up.
-    if not _may_have_been_repeated(call) and not call.logged.gave_up:
+    if not _may_have_been_repeated(call) and not logged.gave_up:
         return False
-    return call.logged.is_failure_in_doubt or ledger.is_open(state)
+    return logged.is_failure_in_doubt or ledger.is_open(state)
 
 
 def _may_have_been_repeated(call: EffectCall) -> bool:
