@@ -462,6 +462,10 @@ class Maintenance(Protocol):
         """Recreate the index rows from the log. No commit runs concurrently."""
 
 
+class Backend(Store, Maintenance, Protocol):
+    """A store that also has the maintenance operations."""
+
+
 def prefix_end(prefix: bytes) -> bytes:
     """Return the smallest key that is greater than all keys that start with `prefix`."""
     stem = prefix.rstrip(b"\xff")

@@ -28,7 +28,7 @@ ONCE = Retry(stuck_after=1)
 
 @pytest.fixture(autouse=True)
 def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._runtime.handle._RETRY_SECONDS", 0.01)
+    monkeypatch.setattr("journal._runtime.background_writes._RETRY_SECONDS", 0.01)
     monkeypatch.setattr("journal._consumers.loop._OUTAGE_SECONDS", 0.01)
 
 

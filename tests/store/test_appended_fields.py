@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import journal
-from journal._runtime.handle import is_postgres_url
+from journal._runtime.paths import is_postgres_url
 from tests.conftest import ROOT
 from tests.support.interpreter import Interpreter
 from tests.support.postgres import sql

@@ -10,8 +10,8 @@ import pytest
 
 import journal
 from journal._backends.lmdb import owners
-from journal._runtime.handle import import_postgres, is_postgres_url
 from journal._runtime.locations import migrate, move
+from journal._runtime.paths import import_postgres, is_postgres_url
 from journal.errors import JournalClosedError, UnsupportedFormatError
 from tests.support.interpreter import Interpreter
 from tests.support.postgres import connect, sql

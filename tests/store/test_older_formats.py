@@ -16,7 +16,7 @@ import pytest
 import journal
 from journal._format.records import CompactionRecord, SubmissionRecord
 from journal._log.tag_declarations import DeclaredTag
-from journal._runtime.handle import is_postgres_url
+from journal._runtime.paths import is_postgres_url
 from journal._storage import CURSORS, META, RESTORED_KEY, digest
 from journal.errors import IdentityConflictError, UnsupportedFormatError
 from tests.support import cli, models, rows

@@ -22,6 +22,7 @@ permanent_failures  the permanent failures of consumers
 restore_steps       the short form of the restore checklist
 runs                the kinds of effect that have failed, or were unwanted, ten times in a row
 stalls              the consumers that hang, crash or do not run
+stats               the counts and sizes of the journal
 timers              what is wrong with the timers, and what to do about it
 waiting             the events that wait in a consumer with several workers, and how many of them a status reads
 

@@ -17,7 +17,7 @@ from journal import Committed, Intent, Journal
 from journal._format.records import OperationRecord
 from journal._log.cursors import cursor_key
 from journal._primitives.requests import Watch
-from journal._runtime.handle import import_postgres
+from journal._runtime.paths import import_postgres
 from journal._runtime.watcher import Watcher
 from journal._storage import Pending, Receipt, read_ahead
 from tests.contract.recovery.payroll import BY, Payroll

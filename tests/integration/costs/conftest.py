@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from journal._runtime.handle import import_postgres
+from journal._runtime.paths import import_postgres
 from journal._runtime.watcher import Watcher
 from tests.support.timed_work import NEVER_SECONDS
 

@@ -21,7 +21,7 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Reducer
-from journal._runtime.handle import import_postgres
+from journal._runtime.paths import import_postgres
 from journal.contrib import sql
 from tests.integration.costs.calls import opened, receipt
 from tests.support.consumers import run_consumer

@@ -10,7 +10,7 @@ import pytest
 
 import journal
 from journal import Committed, Execute, Journal, Reducer, Transaction
-from journal._runtime.handle import import_postgres
+from journal._runtime.paths import import_postgres
 from tests.integration.costs.calls import receipt
 from tests.support.threads import wait_until
 from tests.support.timed_work import NEVER_SECONDS

@@ -9,7 +9,7 @@ import pytest
 from journal import Journal
 from journal._codec.keys import encode_key
 from journal._format.records import StepRecord
-from journal._runtime.handle import import_postgres
+from journal._runtime.paths import import_postgres
 from journal._storage import (
     CURSORS,
     STEPS,

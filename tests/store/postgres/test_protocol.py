@@ -17,7 +17,7 @@ from journal._codec.keys import encode_key
 from journal._effects.late_records import commit_decision
 from journal._format.chain import chain, first_link
 from journal._format.records import AT_MOST_ONCE, INTENT, PrunedRecord, StoredEffectEvent
-from journal._runtime.handle import import_postgres
+from journal._runtime.paths import import_postgres
 from journal._storage import (
     CURSORS,
     OPEN,

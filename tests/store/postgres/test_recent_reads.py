@@ -17,7 +17,7 @@ from journal import Journal, NotPerformed, Reducer, Transaction
 from journal._effects.ledger import phase_prefix
 from journal._format.records import FAILED, INTENT
 from journal._log.cursors import cursor_key
-from journal._runtime.handle import import_postgres
+from journal._runtime.paths import import_postgres
 from journal._storage import CURSORS, EPOCHS, OUTBOX, RESTORED_KEY, STREAMS, UNCHECKED, prefix_end
 from journal.errors import JournalError
 from tests.support.operators import BY

@@ -1,0 +1,37 @@
+"""The counts and sizes of a journal."""
+
+from __future__ import annotations
+
+from journal import _storage
+from journal._effects.ledger import phase_prefix
+from journal._format import records
+from journal._log import outbox
+from journal.values import Stats
+
+
+def read_stats(store: _storage.Backend, *, commits: int, entries: int) -> Stats:
+    """Return the journal's counts and sizes. See `j.store.stats`."""
+    count = store.count
+    map_bytes, used_bytes, file_bytes = store.sizes()
+    head = store.head()
+    return Stats(
+        journal_id=store.journal_id,
+        format_version=records.FORMAT_VERSION,
+        head=head,
+        records=_storage.count_records(store, head),
+        operations=count(_storage.IDENTITIES),
+        streams=count(_storage.STREAMS),
+        effects=count(_storage.EFFECTS) + count(_storage.OPEN) - count(phase_prefix(records.CLEARED)),
+        unfinished=count(_storage.OPEN) + count(phase_prefix(records.FAILED)) - count(_storage.HANDLED_FAILURES),
+        uncertain=count(phase_prefix(records.UNCERTAIN)),
+        steps=count(_storage.STEPS),
+        cursors=count(_storage.CURSORS),
+        map_bytes=map_bytes,
+        used_bytes=used_bytes,
+        file_bytes=file_bytes,
+        commits=commits,
+        entries=entries,
+        pruned=count(_storage.PRUNED),
+        outbox_waiting=outbox.count_waiting(store),
+        outbox_refused=outbox.count_refused(store),
+    )
