@@ -12,7 +12,6 @@ from journal._primitives.requests import Steps
 from journal._runtime.handle import Handle
 from journal._runtime.iterators import FiniteItems
 from journal._runtime.sync_driver import SyncDriver
-from journal._runtime.tracebacks import trim_traceback
 from journal._storage import Reader
 from journal._support.generics import T
 
@@ -51,19 +50,11 @@ class BlockingApi:
         return self._handle
 
     def _run(self, steps: Steps[T]) -> T:
-        try:
-            return SyncDriver(self._checked()).run(steps)
-        except Exception as error:
-            trim_traceback(error)
-            raise
+        return SyncDriver(self._checked()).run(steps)
 
     def _read(self, function: Callable[..., T], *arguments: Any) -> T:
         self._check_caller()
-        try:
-            return self._handle.read(lambda reader: function(reader, *arguments))
-        except Exception as error:
-            trim_traceback(error)
-            raise
+        return self._handle.read(lambda reader: function(reader, *arguments))
 
     def _iterate(self, pages: Iterator[list[T]], check: Callable[[Reader], object] = lambda _: None) -> Iterator[T]:
         self._read(check)

@@ -104,7 +104,7 @@ def test_engine_does_not_inspect_frames() -> None:
 
     readers = [path.name for path in sources if re.search(rb"_current_frames|_getframe|tb_frame", path.read_bytes())]
 
-    assert readers == ["tracebacks.py"]  # It changes only how an error is displayed.
+    assert readers == []
 
 
 @pytest.mark.slow
