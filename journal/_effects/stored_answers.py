@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from journal._support.causes import exception_chain
 from journal._support.marks import SENT_ONCE, has_mark
 
 LAST_REFUSAL_STATUS: Final = 451
@@ -43,7 +44,7 @@ def find_doubt(error: Exception, *, follows_doubt: bool) -> str | None:
     """
     if is_declared_answer(error):
         return None
-    for link in _chain(error):
+    for link in exception_chain(error):
         status = _status_of(link)
         if status is None:
             continue
@@ -62,19 +63,6 @@ def _is_doubtful(status: int, error: BaseException, *, is_listed: bool, follows_
     if is_listed:  # A client's own class covers many causes. For example, Adyen answers 422 for "in progress".
         return status != _DECLINED_PAYMENT
     return status in _BUSY_STATUSES or status in _TURNED_AWAY_STATUSES
-
-
-def _chain(error: BaseException) -> list[BaseException]:
-    """Return an exception, followed by all those that led to it."""
-    chain = [error]
-    seen = {id(error)}  # Explicit causes can form a cycle.
-    for link in chain:
-        members = link.exceptions if isinstance(link, BaseExceptionGroup) else ()
-        for earlier in (link.__cause__, link.__context__, *members):
-            if earlier is not None and id(earlier) not in seen:
-                seen.add(id(earlier))
-                chain.append(earlier)
-    return chain
 
 
 def _status_of(error: BaseException) -> int | None:

@@ -8,6 +8,7 @@ times                    converts times and durations without using the arithmet
 redaction                formats exceptions without their secrets, and escapes untrusted text
 tracing                  the interface through which a tracing library follows an event
 contexts                 context managers that leave an application's exception unchanged
+causes                   finds the exceptions that led to another one
 marks                    notes on an exception object where it came from
 generics                 the type variables that modules share
 databases                one interface to the transactions of each database library

@@ -6,11 +6,11 @@ orderly way, the scenario passes although one of its steps can never succeed.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Final
 
 from journal import Intent, NotPerformed
 from journal._effects.options import options_of
+from journal._support.causes import exception_chain
 from journal._support.marks import SHREDDED, WRAPPER, has_mark
 
 _BUGS: Final = (AttributeError, LookupError, NameError, TypeError)
@@ -31,7 +31,7 @@ def _find_assertion(error: BaseException, declared: tuple[type[Exception], ...])
     expected = tuple(cls for cls in declared if cls is not Exception)
     if isinstance(error, expected):
         return None
-    for each in _with_causes(error, set()):
+    for each in exception_chain(error, with_context=False):
         if isinstance(each, AssertionError) and not isinstance(each, expected):
             return each
     return None
@@ -47,18 +47,6 @@ def _find_crash(error: BaseException, declared: tuple[type[Exception], ...]) -> 
         if crash := _find_crash(member, declared):
             return crash
     return None
-
-
-def _with_causes(error: BaseException, seen: set[int]) -> Iterator[BaseException]:
-    """Yield an exception and all those that it wraps. `seen` collects their IDs, because causes can form a cycle."""
-    if id(error) in seen:
-        return
-    seen.add(id(error))
-    yield error
-    for member in _members_of(error):
-        yield from _with_causes(member, seen)
-    if error.__cause__ is not None:
-        yield from _with_causes(error.__cause__, seen)
 
 
 def _members_of(error: BaseException) -> tuple[BaseException, ...]:
