@@ -11,7 +11,7 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from journal._audit.log_files import PROGRESS_STEP
-from journal._audit.log_lines import is_logged_as
+from journal._audit.log_parsing import is_logged_as
 from journal._audit.log_reader import (
     EVENTS,
     REFERRING_EVENTS,
