@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 from urllib.parse import quote, unquote
 
-from journal._support.redaction import escape
+from journal._support.escaping import escape
 
 Fields = dict[str, Any]
 

@@ -14,7 +14,7 @@ from collections.abc import Container, Iterator
 from typing import Any, Final
 
 from journal._audit.log_lines import Fields, logged_key
-from journal._support.redaction import escape
+from journal._support.escaping import escape
 
 _PASSES_MAX: Final = 32
 """How often a search may read a line's text. It reads the text about twice for each wrapper."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from journal._support.redaction import mask_credentials
+from journal._support.masking import mask_credentials
 
 Path = tuple[object, ...]
 """The field names, map keys and indexes that lead to a part of a value. `None` stands for an undisclosed key."""

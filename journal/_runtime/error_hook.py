@@ -6,7 +6,8 @@ import inspect
 from collections.abc import Callable
 
 from journal._audit.log_writer import EventLog
-from journal._support.redaction import error_text, inherit_secrets
+from journal._support.hidden_secrets import inherit_secrets
+from journal._support.redaction import error_text
 
 
 def call_on_error(

@@ -5,7 +5,10 @@ system                   what those three share
 imports                  late imports that are safe during a fork
 sizes                    the limits and defaults of the public API
 times                    converts times and durations without using the arithmetic of a subclass
-redaction                formats exceptions without their secrets, and escapes untrusted text
+redaction                formats exceptions without their secrets
+masking                  finds and masks credentials and email addresses in a text
+hidden_secrets           remembers the secrets that an effect has used, so that they are masked too
+escaping                 makes untrusted text safe to show on one line
 tracing                  the interface through which a tracing library follows an event
 contexts                 context managers that leave an application's exception unchanged
 causes                   finds the exceptions that led to another one

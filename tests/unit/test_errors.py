@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from journal import errors
-from journal._support.redaction import error_text, mask_credentials
+from journal._support.masking import mask_credentials
+from journal._support.redaction import error_text
 from journal._support.sizes import TEXT_CHARS_MAX
 
 RECORD = SimpleNamespace(guarantee="idempotent", proof="SECRET")

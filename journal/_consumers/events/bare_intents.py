@@ -8,7 +8,7 @@ from journal._codec.keys import decode_key
 from journal._effects.calls import EffectCall
 from journal._effects.options import is_bare
 from journal._format.records import IDEMPOTENT
-from journal._support.redaction import mask_credentials
+from journal._support.masking import mask_credentials
 from journal.values import EffectRecord
 
 _ADVICE: Final = (
