@@ -1,7 +1,9 @@
 """Helpers that know nothing of journals. They import only from this folder.
 
-locks, files, processes  every call that depends on the operating system: 64-bit Linux, macOS or Windows
+locks, files, processes  the calls that depend on the operating system: 64-bit Linux, macOS or Windows
 system                   what those three share
+signals                  requests to exit, and broken pipes
+process_groups           forks and kills groups of processes, to simulate crashes
 imports                  late imports that are safe during a fork
 sizes                    the limits and defaults of the public API
 times                    converts times and durations without using the arithmetic of a subclass
@@ -17,6 +19,6 @@ generics                 the type variables that modules share
 databases                one interface to the transactions of each database library
 django_connections       distinguishes the Django connections of a caller from those of the library
 
-`locks`, `files`, `processes`, `system`, `databases` and `django_connections` may do I/O, and only packages that may do
-I/O themselves can import them. Any package can use the other modules.
+`locks`, `files`, `processes`, `system`, `signals`, `process_groups`, `databases` and `django_connections` may do I/O,
+and only packages that may do I/O themselves can import them. Any package can use the other modules.
 """

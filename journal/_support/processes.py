@@ -1,39 +1,16 @@
-"""Identifying, forking and killing processes, in the same way on each operating system."""
+"""Identifies processes, and gives this one its clock, waits and fork hooks, in the same way on each system."""
 
 from __future__ import annotations
 
 import contextlib
-import ctypes
-import errno
-import faulthandler
 import mmap
 import os
 import select
-import signal
 import sys
 import time
-import warnings
 from collections.abc import Callable
-from typing import Any, Final, NoReturn
 
 from journal._support import system
-
-HAS_FORK: Final[bool] = sys.platform != "win32"
-
-
-def has_sigterm_handler() -> bool:
-    """Return whether this process handles `SIGTERM`, rather than ignoring it or ending at once."""
-    return signal.getsignal(signal.SIGTERM) not in (signal.SIG_DFL, signal.SIG_IGN)
-
-
-def request_exit() -> None:
-    """Send this process `SIGTERM`, or `SIGINT` if only that has a handler, so that its running work can finish."""
-    can_interrupt = callable(signal.getsignal(signal.SIGINT))
-    number = signal.SIGINT if can_interrupt and not has_sigterm_handler() else signal.SIGTERM
-    if sys.platform == "win32":  # There, `os.kill` would end the process without calling a handler.
-        signal.raise_signal(number)
-    else:  # Unlike `raise_signal`, this wakes the main thread.
-        os.kill(os.getpid(), number)
 
 
 def has_address_space(size: int) -> bool:
@@ -108,100 +85,3 @@ def process_scope() -> tuple[str, int]:
         with system.ignore_system_errors():
             namespace = namespace << 30 ^ os.stat(f"/proc/self/ns/{kind}").st_ino
     return system.read_proc("sys/kernel/random/boot_id").strip(), namespace
-
-
-# Commands
-
-KILL_STATUS: Final[int] = 1 if sys.platform == "win32" else -9
-"""The status of a process after `Popen.kill` or `kill_group`."""
-
-
-def set_sigpipe(handler: Any) -> Any:
-    """Set the handler of SIGPIPE, if there is such a signal, and return the previous one."""
-    if sys.platform != "win32":
-        handler = signal.signal(signal.SIGPIPE, handler)
-    return handler
-
-
-def is_broken_pipe(error: OSError) -> bool:
-    """Return whether a write failed because the reader closed the pipe."""
-    return error.errno in (errno.EPIPE, errno.EINVAL if sys.platform == "win32" else errno.EPIPE)
-
-
-def exit_on_broken_pipe() -> None:
-    """Wait for the reader of stdout to close its pipe, and raise SIGPIPE. Only Linux detects that without a write."""
-    if sys.platform == "linux":
-        output = select.poll()
-        output.register(sys.stdout, 0)  # errors and hangups are reported even with an empty event mask
-        if any(events & (select.POLLERR | select.POLLHUP) for _, events in output.poll()):
-            signal.raise_signal(signal.SIGPIPE)
-
-
-# Process groups for journal.testing. Windows has none.
-
-_DUMP_SECONDS: Final = 5.0
-_PR_SET_PDEATHSIG: Final = 1
-
-
-def current_group() -> int:
-    """Return the group of a process that `fork_group` started."""
-    if sys.platform != "win32":
-        return os.getpgrp()
-    raise NotImplementedError("Windows has no process groups")
-
-
-def kill_group(group: int) -> None:
-    """Kill all processes of a group without letting them clean up."""
-    if sys.platform != "win32":
-        with contextlib.suppress(PermissionError, ProcessLookupError):  # macOS cannot signal a group of zombies
-            os.killpg(group, signal.SIGKILL)
-
-
-def fork_group(main: Callable[[], NoReturn], timeout: float, output: int) -> tuple[int, bool]:
-    """Call a function in a forked process group, then kill the group. Return the status and whether it timed out.
-
-    A child that times out writes its stacks to the descriptor `output`.
-    """
-    if sys.platform != "win32":
-        dump_signal = signal.SIGVTALRM  # applications rarely use it
-        with warnings.catch_warnings():
-            # Python warns about forking with threads, but tests commonly run a fake server in one.
-            warnings.simplefilter("ignore", DeprecationWarning)
-            pid = os.fork()
-        if pid == 0:
-            try:
-                os.setpgid(0, 0)
-                if sys.platform == "linux":
-                    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)  # exit if the parent is killed
-                faulthandler.register(dump_signal, file=output, chain=True)
-                main()
-            finally:
-                os._exit(1)
-        status = None
-        try:
-            with contextlib.suppress(OSError):
-                os.setpgid(pid, pid)  # the child does this too; either process may run first
-            status = _wait_for_exit(pid, timeout)
-            timed_out = status is None
-            if timed_out:
-                os.kill(pid, dump_signal)
-                status = _wait_for_exit(pid, _DUMP_SECONDS)
-        finally:
-            kill_group(pid)  # the ID is not reused while the group has a member
-            if status is None:
-                status = os.waitpid(pid, 0)[1]
-        return os.waitstatus_to_exitcode(status), timed_out
-    raise NotImplementedError("Windows cannot fork")
-
-
-if sys.platform != "win32":
-
-    def _wait_for_exit(pid: int, seconds: float) -> int | None:
-        """Return a child's wait status, or `None` if it does not exit in time. Only polling works on every system."""
-        deadline = time.monotonic() + seconds
-        while time.monotonic() < deadline:
-            time.sleep(0.001)
-            exited, status = os.waitpid(pid, os.WNOHANG)
-            if exited:
-                return status
-        return None

@@ -18,7 +18,7 @@ import msgspec
 
 import journal
 import recovery
-from journal._support import processes
+from journal._support import process_groups, processes
 from journal.errors import StoredKey
 from journal.testing.instrumentation import step_name, watch_log, watch_steps
 
@@ -159,7 +159,7 @@ class CrashInjector:
         self._trace.points.append(is_critical)
         if next(self._numbers) == self._target:
             self._report(f"{step} {_user_location(frame)}".strip())
-            processes.kill_group(processes.current_group())
+            process_groups.kill_group(process_groups.current_group())
 
 
 def _user_location(frame: FrameType | None) -> str:

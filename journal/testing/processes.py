@@ -10,7 +10,7 @@ from typing import NoReturn
 
 import msgspec
 
-from journal._support import processes
+from journal._support import process_groups
 from journal._support.redaction import LIBRARY_DIRECTORY
 from journal.testing.memory import temporary_directory
 
@@ -36,7 +36,7 @@ def run_in_child(function: Callable[[Write], object], timeout: float) -> Process
     with temporary_directory() as directory:
         path = directory / "output"  # a pipe would be held open by the child's own children
         with path.open("ab") as file:
-            status, timed_out = processes.fork_group(
+            status, timed_out = process_groups.fork_group(
                 partial(_child_main, function, file.fileno()), timeout, file.fileno()
             )
         return ProcessResult(status, path.read_bytes().decode(errors="replace"), timed_out)

@@ -18,7 +18,7 @@ from typing import Any, ClassVar, Final, Protocol, runtime_checkable
 from journal import Key, NotPerformed
 from journal._codec.keys import decode_key, encode_key
 from journal._runtime.singleflight import enclosing_calls
-from journal._support import processes
+from journal._support import process_groups
 from journal.testing.clock import is_duration
 from journal.testing.memory import TRIAL_DIRECTORY, memory_directory
 
@@ -150,7 +150,7 @@ class FakeProvider:
                 with self._state.transaction() as db:
                     receipt = self._state.complete(db, request_id)
         if crash:
-            processes.kill_group(crash["process_group"])
+            process_groups.kill_group(crash["process_group"])
             return ""  # reached only in a server, whose client is now dead
         if fault:
             raise _FAULTS[fault["error"]](f"injected fault {'after' if fault['is_done'] else 'before'} delivery")
@@ -302,7 +302,7 @@ class ProviderState:
 
         It is killed after the delivery if `is_done` is true, and otherwise before it.
         """
-        self.execute("INSERT INTO crashes VALUES (?, ?, ?)", request, processes.current_group(), is_done)
+        self.execute("INSERT INTO crashes VALUES (?, ?, ?)", request, process_groups.current_group(), is_done)
 
     def clear_faults(self) -> None:
         """Discard the errors that `FakeProvider.fail_next` has scheduled."""
