@@ -37,6 +37,7 @@ def test_importing_journal_loads_no_optional_modules() -> None:
         "from journal import *; assert set(journal.__all__) <= set(globals())",
         "import pickle; assert pickle.loads(pickle.dumps(journal.AsyncJournal)) is journal.AsyncJournal",
         "journal.aio.AsyncJournal",
+        "journal.admin.Status, journal.store.StoreAdmin",
         "assert not hasattr(journal, 'AsyncJurnal')",
     ],
 )
