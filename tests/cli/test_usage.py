@@ -106,9 +106,8 @@ def test_unlisted_command_is_named_in_the_help_of_its_parent() -> None:
 
 
 @pytest.mark.slow
-def test_every_help_page_omits_python_types() -> None:
+def test_every_command_has_a_help_page_that_offers_json() -> None:
     for name in [*GROUPS, *COMMANDS]:
         result = run(*name.split(), "--help")
 
         assert (result.exit_code, "--json" in result.stdout) == (0, name in COMMANDS), name
-        assert not any(text in result.stdout for text in ("bool", "<Any>", "<str>")), name

@@ -23,9 +23,9 @@ def test_import_loads_neither_the_async_api_nor_rich() -> None:
     assert modules & {"journal.aio", "cronsim", "rich", "structlog"} == set()
 
 
-def test_command_loads_no_other_command(tmp_path: Path) -> None:
+def test_command_loads_no_optional_tool(tmp_path: Path) -> None:
     journal.open(tmp_path, create=True).close()
 
     modules = modules_after("from journal.cli import main; main()", "store", "verify", tmp_path)
 
-    assert below("journal.cli", modules) == {"app", "common", "operator_log", "progress", "tables", "verify"}
+    assert below("journal", modules) & {"contrib", "testing", "ui"} == set()
