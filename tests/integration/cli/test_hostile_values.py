@@ -3,11 +3,8 @@
 import contextlib
 import html
 import json
-import os
 import re
 import shutil
-import subprocess
-import sys
 from collections.abc import Iterator
 from datetime import timedelta
 from functools import partial
@@ -206,16 +203,6 @@ def test_commands_work_for_a_hostile_directory(directory: str) -> None:
         j.append("orders", "placed", op_id="placed")
 
     (command,) = commands_in(run("show", f"./{directory}", "orders").stdout)
-
-    assert paste(command).exit_code == 0
-
-
-def test_command_works_if_the_terminal_only_has_ascii() -> None:
-    with journal.open(LOCATION, create=True) as j:
-        j.append("orders", "placed", op_id=NAMES[-1])
-    show = [sys.executable, "-m", "journal", "show", LOCATION, "orders"]
-
-    (command,) = commands_in(subprocess.check_output(show, env=os.environ | {"PYTHONIOENCODING": "ascii"}, text=True))
 
     assert paste(command).exit_code == 0
 

@@ -69,7 +69,7 @@ COMMAND = "from journal.cli import main; main()"
 @pytest.mark.parametrize(
     "locale", [{"PYTHONIOENCODING": "latin-1"}, {"LC_ALL": "C"}, {"LC_ALL": "C", "PYTHONUTF8": "0"}]
 )
-def test_output_is_escaped_in_non_utf8_locales(tmp_path: Path, locale: dict[str, str]) -> None:
+def test_output_is_utf8_in_any_locale(tmp_path: Path, locale: dict[str, str]) -> None:
     key = "refund-ü-€-😀"
     with journal.open(tmp_path / "journal", create=True) as j:
         j.run_effect(key, lambda: key)
@@ -87,6 +87,7 @@ def test_output_is_escaped_in_non_utf8_locales(tmp_path: Path, locale: dict[str,
     ]
 
     assert [process.returncode for process in result] == [0, 0, 0, 0, 0, 1], result
+    assert key.encode() in result[1].stdout
     assert json.loads(result[3].stdout)["record"]["proof"] == key
     assert b"no effect has the key" in result[5].stderr
 
