@@ -9,7 +9,7 @@ from journal._codec.payloads import decode_json
 from journal._effects.after_restore.changes import find_changed_events
 from journal._log.reading import Scan
 from journal._storage import GAPS, Store, checked, scan_all
-from journal.cli import common
+from journal.cli.output import format_excerpt, print_line, print_report
 from journal.values import Committed
 
 _COMMAND_NOTE: Final = " (its command has changed, which can't be allowed)"
@@ -29,9 +29,9 @@ def show_changed_events(store: Store, path: str, as_json: bool) -> None:
         record = event.record
         data = decode_json(record.payload)
         note = _COMMAND_NOTE if event.has_changed_command else ""
-        common.print_report(
+        print_report(
             f"changed event {record.op_id!r} in stream {record.stream!r} (position {event.position}): "
-            f"{common.format_excerpt(data)}{note}",
+            f"{format_excerpt(data)}{note}",
             as_json,
             change="command" if event.has_changed_command else "event",
             position=event.position,
@@ -41,16 +41,16 @@ def show_changed_events(store: Store, path: str, as_json: bool) -> None:
         )
     if as_json:
         return
-    common.print_line(f"Events that differ from the old logs: {count:,}.")
+    print_line(f"Events that differ from the old logs: {count:,}.")
     if can_allow:
-        common.print_line(
+        print_line(
             "Compare each with the provider's records. An event that you allow gets the lost event's results, even if "
             "its recipient or amount differs. To allow them up to a position, if all of those changes are harmless:"
         )
-        common.print_line(
+        print_line(
             f"    journal store confirm-restored {path} --ignore-changes event --through POSITION --reason harmless"
         )
-    common.print_line(_REQUEST_ADVICE)
+    print_line(_REQUEST_ADVICE)
 
 
 def _possible_repeats(store: Store) -> Iterator[Committed]:

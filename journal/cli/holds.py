@@ -7,27 +7,30 @@ from typing import Annotated
 
 import typer
 
+from journal._codec.text import format_key
 from journal._operator.reports.holds import Loss, describe_kind
-from journal.cli import change_options, common
+from journal.cli import change_options
+from journal.cli.arguments import AsJson, parse_name
+from journal.cli.location import JournalPath, shell_location
+from journal.cli.output import print_report
+from journal.cli.tables import Row, print_table
 
 
 def release(
-    path: common.JournalPath,
+    path: JournalPath,
     names: Annotated[
         list[str] | None,
         typer.Argument(
             metavar="[STREAM]",
             help="Release these streams, whatever they lack.",
             show_default=False,
-            parser=common.parse_name,
+            parser=parse_name,
         ),
     ] = None,
     *,
     consumers: Annotated[
         list[str] | None,
-        typer.Option(
-            "--consumer", metavar="NAME", help="Release this consumer. May be repeated.", parser=common.parse_name
-        ),
+        typer.Option("--consumer", metavar="NAME", help="Release this consumer. May be repeated.", parser=parse_name),
     ] = None,
     give_up: Annotated[
         bool,
@@ -40,7 +43,7 @@ def release(
     reason: change_options.Reason,
     actor: change_options.Actor = "",
     log: change_options.LogFile = None,
-    as_json: common.AsJson = False,
+    as_json: AsJson = False,
 ) -> None:
     """Release streams that are held after a restore.
 
@@ -58,12 +61,12 @@ def release(
             change_options.confirm("Work that a lost request had cancelled will run. Give up the lost requests?")
         released = admin.release(names or [], consumers=consumers or [], give_up=give_up, actor=actor, reason=reason)
     text = f"released {released.count:,}. {describe_holds(released.still_held, path)}"
-    common.print_report(text, as_json, released=released.count, held_streams=released.still_held)
+    print_report(text, as_json, released=released.count, held_streams=released.still_held)
 
 
 def describe_holds(count: int, path: str) -> str:
     """Return a sentence on how many streams and consumers are held, and what to do next."""
-    status = f"journal status {common.shell_location(path)}"
+    status = f"journal status {shell_location(path)}"
     if count:
         return f"Still held: {count:,}. `{status} --full` lists what they lack."
     return f"Nothing is held, so the restore has ended. `{status}` shows whether an effect is still missing."
@@ -71,11 +74,11 @@ def describe_holds(count: int, path: str) -> str:
 
 def print_losses(losses: Iterable[Loss]) -> None:
     """Print a table of losses."""
-    common.print_table([_row_of(loss) for loss in losses])
+    print_table([_row_of(loss) for loss in losses])
 
 
-def _row_of(loss: Loss) -> common.Row:
-    name = common.format_key(str(loss["name"]))
+def _row_of(loss: Loss) -> Row:
+    name = format_key(str(loss["name"]))
     return {
         "held": name if loss["subject"] == "stream" else f"{name} (consumer)",
         "lost": describe_kind(loss),

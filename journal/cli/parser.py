@@ -10,7 +10,7 @@ import typer
 from typer.core import TyperCommand, TyperGroup, TyperOption
 
 from journal._runtime.paths import is_postgres_url
-from journal.cli.common import fail
+from journal.cli.exits import fail
 
 _DASHES: Final = r"\-\N{HYPHEN}-\N{HORIZONTAL BAR}\N{MINUS SIGN}\N{FULLWIDTH HYPHEN-MINUS}"
 _OPTION: Final = re.compile(rf"(?P<name>[{_DASHES}]+[A-Za-z?][A-Za-z_{_DASHES}]*)(=.*)?")

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from journal.cli import change_options, common
+from journal.cli import change_options
+from journal.cli.arguments import AsJson, ConsumerName
+from journal.cli.location import JournalPath
+from journal.cli.output import print_report
 
 
 def pause(
-    path: common.JournalPath,
-    name: common.ConsumerName,
+    path: JournalPath,
+    name: ConsumerName,
     *,
     reason: change_options.Reason,
     actor: change_options.Actor = "",
     log: change_options.LogFile = None,
-    as_json: common.AsJson = False,
+    as_json: AsJson = False,
 ) -> None:
     """Stop a consumer from starting effects. Effects that are already running will finish."""
     with change_options.open_admin(path, log) as admin:
@@ -21,13 +24,13 @@ def pause(
 
 
 def resume(
-    path: common.JournalPath,
-    name: common.ConsumerName,
+    path: JournalPath,
+    name: ConsumerName,
     *,
     reason: change_options.Reason,
     actor: change_options.Actor = "",
     log: change_options.LogFile = None,
-    as_json: common.AsJson = False,
+    as_json: AsJson = False,
 ) -> None:
     """Let a consumer run again after `journal pause`."""
     with change_options.open_admin(path, log) as admin:
@@ -37,4 +40,4 @@ def resume(
 
 def _report_pause(name: str, state: str, changed: bool, as_json: bool) -> None:
     text = f"consumer {name!r} is {'now' if changed else 'already'} {state}"
-    common.print_report(text, as_json, name=name, state=state, changed=changed)
+    print_report(text, as_json, name=name, state=state, changed=changed)

@@ -6,22 +6,26 @@ from typing import Annotated, Any
 
 import typer
 
-from journal._codec.text import format_second, one_line
+from journal._codec.text import format_count, format_key, format_second, one_line
 from journal._operator.reports import timers as timer_reports
 from journal.admin import TimerStatus
-from journal.cli import change_options, common
+from journal.cli import change_options, opening
+from journal.cli.arguments import AsJson, parse_name
+from journal.cli.exits import EXIT_FOUND, fail
+from journal.cli.location import JournalPath
+from journal.cli.output import format_excerpt, print_line, print_report
 from journal.cli.sections import Facts, print_facts, print_paragraph
 from journal.cli.tables import Prose
 from journal.values import Timer
 
 
 def release_timers(
-    path: common.JournalPath,
+    path: JournalPath,
     *,
     reason: change_options.Reason,
     actor: change_options.Actor = "",
     log: change_options.LogFile = None,
-    as_json: common.AsJson = False,
+    as_json: AsJson = False,
 ) -> None:
     """Let held timers fire, after you have checked the clock.
 
@@ -33,13 +37,13 @@ def release_timers(
     """
     with change_options.open_admin(path, log) as admin:
         count = admin.release_timers(actor=actor, reason=reason)
-    common.print_report(f"released {common.format_count(count, 'timer')}", as_json, released=count)
+    print_report(f"released {format_count(count, 'timer')}", as_json, released=count)
 
 
 def cancel_timer(
-    path: common.JournalPath,
+    path: JournalPath,
     stream: Annotated[
-        str, typer.Argument(metavar="STREAM", help="The timer's stream.", show_default=False, parser=common.parse_name)
+        str, typer.Argument(metavar="STREAM", help="The timer's stream.", show_default=False, parser=parse_name)
     ],
     timer: Annotated[
         str,
@@ -47,14 +51,14 @@ def cancel_timer(
             metavar="TIMER",
             help="The timer's ID or name. Leave it out only if the stream's timers are unreadable.",
             show_default=False,
-            parser=common.parse_name,
+            parser=parse_name,
         ),
     ] = "",
     *,
     reason: change_options.Reason,
     actor: change_options.Actor = "",
     log: change_options.LogFile = None,
-    as_json: common.AsJson = False,
+    as_json: AsJson = False,
 ) -> None:
     """Cancel a timer, so that its event is never appended.
 
@@ -66,16 +70,16 @@ def cancel_timer(
 
     Exits with 1 if there is no such timer, for example because it has just fired.
     """
-    with common.open_journal(path, readonly=False, log=log) as j:
+    with opening.open_journal(path, readonly=False, log=log) as j:
         op_id = _find_id(j.timers(stream), timer)
         try:
             j.admin.cancel_timer(stream, op_id, actor=actor, reason=reason)
         except LookupError as error:
             if not timer:
-                common.fail("missing argument 'TIMER'. To list a stream's timers, pass the stream to `journal show`.")
-            common.fail(str(error), common.EXIT_FOUND)
+                fail("missing argument 'TIMER'. To list a stream's timers, pass the stream to `journal show`.")
+            fail(str(error), EXIT_FOUND)
     subject = f"timer {op_id!r}" if op_id else "the unreadable timers"
-    common.print_report(f"cancelled {subject} of stream {stream!r}", as_json, stream=stream, op_id=op_id)
+    print_report(f"cancelled {subject} of stream {stream!r}", as_json, stream=stream, op_id=op_id)
 
 
 def _find_id(timers: list[Timer], id_or_name: str) -> str:
@@ -87,13 +91,13 @@ def _find_id(timers: list[Timer], id_or_name: str) -> str:
 
 def print_stream(stream: str, timers: list[Timer], path: str) -> None:
     """Print the timers of a stream, with their events."""
-    common.print_line(f"Timers of stream {stream!r} ({len(timers)})")
+    print_line(f"Timers of stream {stream!r} ({len(timers)})")
     for timer in timers:
         print()
         details = {
             "State": timer.state,
-            "ID": common.format_key(timer.op_id),
-            "Event": common.format_excerpt(timer.data),
+            "ID": format_key(timer.op_id),
+            "Event": format_excerpt(timer.data),
         }
         print_facts({**timer_facts(timer), **details})
     print_cancel_commands(timers, path)

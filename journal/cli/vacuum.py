@@ -1,6 +1,9 @@
 """`journal store vacuum`."""
 
-from journal.cli.common import AsJson, JournalPath, open_journal, print_report
+from journal.cli.arguments import AsJson
+from journal.cli.location import JournalPath
+from journal.cli.opening import open_journal
+from journal.cli.output import print_report
 
 
 def vacuum(path: JournalPath, as_json: AsJson = False) -> None:

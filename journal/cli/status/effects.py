@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from datetime import datetime
 from typing import Final
 
+from journal._codec.text import format_count, format_duration, format_key
 from journal._effects import ledger
 from journal._effects.after_restore import logged_effects
 from journal._operator.reports.details import effect_detail, unwanted_groups
@@ -16,12 +17,13 @@ from journal._operator.reports.effect_states import CONTINUED_ADVICE, state_of
 from journal._operator.reports.permanent_failures import IN_DOUBT_ADVICE, REPEATED_ADVICE, UNWANTED_ADVICE
 from journal._support.times import to_nanoseconds
 from journal.admin import Duplicate, EffectDetail, Status
-from journal.cli import common
 from journal.cli.consumers import dismiss_command
 from journal.cli.effects import duplicate_row, read_listed
+from journal.cli.output import format_excerpt
 from journal.cli.sections import Facts, print_facts, print_paragraph, print_section, print_text, print_values
 from journal.cli.status import resolutions
 from journal.cli.status.report import Report, format_moment, shorten
+from journal.cli.tables import print_table
 from journal.values import EffectEvent
 from journal.values.admin import RunningEffect
 
@@ -113,9 +115,9 @@ def running_facts(report: Report, effect: RunningEffect, now: datetime) -> Facts
     """Describe an effect that a process is running."""
     return {
         "Effect": report.describe_effect(effect.key),
-        "Running": common.format_duration(to_nanoseconds(now - effect.started_at)),
+        "Running": format_duration(to_nanoseconds(now - effect.started_at)),
         "Process": effect.worker or "has just stopped",
-        "Key": common.format_key(effect.key),
+        "Key": format_key(effect.key),
     }
 
 
@@ -175,7 +177,7 @@ def _list_groups(report: Report, states: list[ledger.State], limit: int) -> Iter
 
 
 def _print_group(report: Report, group: list[EffectDetail], *, is_partial: bool) -> None:
-    size = common.format_count(len(group), "effect")
+    size = format_count(len(group), "effect")
     if is_partial:
         size = f"at least {size}"
     print_facts({"Group": f"{group[0].group} ({size})", "Error": shorten(group[0].cause)})
@@ -215,7 +217,7 @@ def _print_duplicates(report: Report) -> None:
     late = [each for each in duplicates if each.effect.record.phase == "failed"]
     print_section(f"Duplicate effects ({len(duplicates):,})")
     if shown := repeated[: report.limit]:
-        common.print_table([duplicate_row(each) for each in shown])
+        print_table([duplicate_row(each) for each in shown])
         report.print_omitted(len(repeated))
         _print_acknowledge_commands(report, shown)
     if repeated and late:
@@ -230,7 +232,7 @@ def _print_late_success(report: Report, late: Duplicate) -> None:
     facts = {
         "Effect": report.describe_effect(record.key),
         "Outcome": f"succeeded after it was {'compensated' if is_handled else 'recorded as failed'}",
-        "Result": common.format_excerpt(late.result),
+        "Result": format_excerpt(late.result),
     }
     print_facts(facts)
     if is_handled:

@@ -8,13 +8,12 @@ from functools import cached_property
 from typing import Final
 
 from journal import Key
-from journal._codec.text import format_second, one_line, truncate
+from journal._codec.text import format_second, one_line, shell_word, truncate
 from journal._operator.reports import labels
 from journal._operator.reports.details import UncertainEffects, uncertain_effects
 from journal._operator.reports.effect_states import ADVICE, state_of
 from journal._support.generics import T
 from journal.admin import Admin, EffectDetail
-from journal.cli import common
 from journal.cli.sections import print_paragraph, print_text
 from journal.cli.tables import Prose
 from journal.errors import StoredKey
@@ -56,7 +55,7 @@ class Report:
 
     def command(self, name: str, target: Key, options: str = "") -> str:
         """Return a command line that acts on an effect or a consumer of this journal."""
-        return f"journal {name} {self.path} {common.shell_word(target)} {options}".rstrip()
+        return f"journal {name} {self.path} {shell_word(target)} {options}".rstrip()
 
     def describe_effect(self, key: StoredKey) -> str:
         """Return what people call an effect. Its key belongs in the commands that follow."""

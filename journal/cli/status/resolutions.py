@@ -8,8 +8,8 @@ from journal import Key
 from journal._operator.reports.effect_states import state_of
 from journal._operator.reports.permanent_failures import consumed_event
 from journal.admin import EffectDetail
-from journal.cli import common
 from journal.cli.effects import read_listed, retire_command
+from journal.cli.output import format_excerpt
 from journal.cli.sections import print_paragraph
 from journal.cli.status.report import Report
 
@@ -62,7 +62,7 @@ def _print_for_attempt(report: Report, effect: EffectDetail) -> None:
         report.advise("An effect that was sent again needs a new resolution. Your earlier check doesn't cover it.")
     if effect.is_found:
         print_paragraph(
-            f"The lookup found: {common.format_excerpt(effect.record.proof) or 'null'}. "
+            f"The lookup found: {format_excerpt(effect.record.proof) or 'null'}. "
             "If that is a success of this effect, accept it:",
             f"{resolve} --as-found {CHECKED}",
         )

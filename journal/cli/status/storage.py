@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from journal._operator.reports.headline import is_outbox_overdue
 from journal.admin import Status
-from journal.cli import common
+from journal.cli.output import format_seconds
 from journal.cli.sections import print_paragraph, print_section, print_text
 from journal.cli.status.report import Report
 from journal.cli.tables import Prose
@@ -24,7 +24,7 @@ def print_problems(report: Report, status: Status) -> None:
 def _print_outbox(report: Report, status: Status) -> None:
     facts = {
         "Waiting": f"{status.outbox:,}" if status.outbox else None,
-        "Oldest": common.format_seconds(status.outbox_seconds) if status.outbox_seconds else None,
+        "Oldest": format_seconds(status.outbox_seconds) if status.outbox_seconds else None,
         "Refused": f"{status.outbox_refused:,}" if status.outbox_refused else None,
     }
     print_section("Outbox entries", facts)

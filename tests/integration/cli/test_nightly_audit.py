@@ -15,7 +15,8 @@ import pytest
 import structlog
 
 import journal
-from journal.cli import audit, common
+from journal.cli import audit
+from journal.cli.opening import open_journal
 from tests.support import programs
 from tests.support.cli import json_logger, run
 from tests.support.receipts import Receipts
@@ -233,7 +234,7 @@ def test_period_in_the_future_is_an_error(tmp_path: Path) -> None:
 def test_long_running_command_follows_a_rotation(tmp_path: Path, logs: Path) -> None:
     path = tmp_path / "journal"
     journal.open(path, create=True).close()
-    with common.open_journal(path, readonly=False) as j:  # as `journal ui` does
+    with open_journal(path, readonly=False) as j:  # as `journal ui` does
         j.append("orders", 1, op_id="before")
         rotate(logs)
         j.append("orders", 2, op_id="after")

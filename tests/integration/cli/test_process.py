@@ -27,7 +27,7 @@ def test_missing_extra_is_named(missing: str) -> None:
 
 
 def test_other_import_errors_propagate() -> None:
-    blocked = "import sys; sys.modules['journal.cli.common'] = None; from journal.cli import main; main()"
+    blocked = "import sys; sys.modules['journal.cli.output'] = None; from journal.cli import main; main()"
 
     result = subprocess.run([sys.executable, "-c", blocked], capture_output=True, text=True, check=False)
 

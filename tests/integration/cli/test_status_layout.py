@@ -23,7 +23,7 @@ def status_on_a_terminal(j: journal.Journal) -> str:
     """Run the command on the service's own handle, because a process can open a journal only once."""
     with (
         mock.patch.dict("os.environ", COLUMNS="80", TERM="dumb"),
-        mock.patch("journal.cli.common.open_journal", return_value=contextlib.nullcontext(j)),
+        mock.patch("journal.cli.opening.open_journal", return_value=contextlib.nullcontext(j)),
         contextlib.redirect_stdout(Screen()) as screen,
     ):
         app(["status", JOURNAL], standalone_mode=False)

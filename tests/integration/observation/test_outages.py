@@ -37,7 +37,7 @@ def airline(new_journal_location: Any, clock: ManualClock) -> Iterator[Airline]:
     log = RecordingLogger()
     with (
         journal.open(new_journal_location(), create=True, clock=clock, logger=log) as j,
-        mock.patch("journal.cli.common.open_journal", return_value=contextlib.nullcontext(j)),
+        mock.patch("journal.cli.opening.open_journal", return_value=contextlib.nullcontext(j)),
         mock.patch("journal.cli.change_options.open_admin", return_value=contextlib.nullcontext(j.admin)),
     ):
         yield Airline(j, log)
