@@ -9,7 +9,7 @@ import pytest
 
 import journal
 from journal import Journal
-from journal._runtime.handle import Handle
+from journal._runtime import opening
 from journal.errors import JournalBusyError
 from tests.support.cli import json_logger, run
 
@@ -110,7 +110,7 @@ def test_line_with_a_masked_digest_is_confirmed(live: Journal, mask: str) -> Non
 def test_backup_from_before_the_secret_existed_is_confirmed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     with monkeypatch.context() as patch:
-        patch.setattr(Handle, "load_log_secret", lambda _: None)  # As if the journal had been full.
+        patch.setattr(opening, "_load_log_secret", lambda _: None)  # As if the journal had been full.
         with journal.open("live", create=True) as j:
             j.append(ANN, "subscribed", op_id="1")
             j.store.backup("copy")
