@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-import functools
-import inspect
 import math
-from typing import Any, Final, cast
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -25,7 +23,6 @@ from journal._log.hooks import Hooks
 from journal._log.reading import Scan
 from journal._log.restores import surviving_cursor
 from journal._primitives.requests import Context, CursorChangedError, Read, RoundAbortedError, Steps, is_outage
-from journal._support.generics import Method
 from journal._timers import permission, polling
 from journal.errors import CompactedCursorError
 from journal.values import Committed
@@ -51,7 +48,7 @@ def recover(
     """Recover from a position or from a saved cursor. See `Journal.recover`."""
     if from_cursor is None:
         raise TypeError(
-            'from_cursor is missing or None. Pass a name, as in recover("payments", intents=...), and the journal will '
+            'from_cursor is None. Pass a name, as in recover("payments", intents=...), and the journal will '
             "remember which events it has handled. Passing 0 goes through every stored event again, so an effect that "
             "you add later would run for all past events too."
         )
@@ -71,22 +68,6 @@ def recover(
             "If it is a position, convert it with int()."
         )
     return _Recovery(ctx, hooks, from_cursor, options, start, seconds).catch_up(deadline)
-
-
-def explains_missing_cursor(method: Method) -> Method:
-    """Make a `recover` method take a missing `from_cursor` as `None`, which `recover` above rejects with advice.
-
-    Python's own error only asks for an argument, and the obvious one to add is 0. Type checkers and `inspect.signature`
-    still see a required parameter.
-    """
-
-    def call(self: object, from_cursor: object = None, *arguments: object, **options: object) -> Any:
-        return method(self, from_cursor, *arguments, **options)
-
-    async def call_async(self: object, from_cursor: object = None, *arguments: object, **options: object) -> Any:
-        return await method(self, from_cursor, *arguments, **options)
-
-    return cast("Method", functools.wraps(method)(call_async if inspect.iscoroutinefunction(method) else call))
 
 
 def _has_history(reader: _storage.Reader) -> bool:

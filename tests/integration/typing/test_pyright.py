@@ -1,4 +1,4 @@
-"""Checks `api.py` and `removed.py` with pyright, which many editors use."""
+"""Checks `api.py` with pyright, which many editors use."""
 
 import subprocess
 import sys
@@ -6,7 +6,7 @@ import sys
 from tests.conftest import ROOT
 
 
-def test_pyright_accepts_the_usage_examples_and_rejects_the_removed_names() -> None:
+def test_pyright_accepts_the_usage_examples() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "pyright", "--pythonpath", sys.executable],
         cwd=ROOT,
