@@ -10,6 +10,7 @@ import pytest
 
 import journal
 from journal._backends.lmdb import owners
+from journal._format.records import LEVEL
 from journal._runtime.locations import migrate, move
 from journal._runtime.paths import import_postgres, is_postgres_url
 from journal.errors import JournalClosedError, UnsupportedFormatError
@@ -21,10 +22,11 @@ RAISE_LOCAL_LEVEL = """
 from msgspec.structs import replace
 from journal._backends.lmdb.format import HEADER_KEY
 from journal._backends.lmdb.store import LmdbStore
+from journal._format.records import LEVEL
 from journal._storage import encode
 
 store = LmdbStore(location)
-header = encode(replace(store.header, level=4))
+header = encode(replace(store.header, level=LEVEL + 1))
 store._environment.run(lambda snapshot: snapshot.put(HEADER_KEY, header), write=True)
 store.close()
 """
@@ -43,7 +45,7 @@ def location(new_journal_location: Callable[[], str]) -> str:
 def raise_level(location: str) -> None:
     """Do what a later release does in another process."""
     if is_postgres_url(location):
-        sql(location, "UPDATE header SET level = 4")
+        sql(location, "UPDATE header SET level = level + 1")
         return
     with contextlib.closing(Interpreter()) as later:
         later.run(f"location = {location!r}{RAISE_LOCAL_LEVEL}")
@@ -61,7 +63,7 @@ def test_higher_level_is_refused(location: str, tmp_path: Path) -> None:
     ]
 
     for call in calls:
-        with pytest.raises(UnsupportedFormatError, match=r"level 4 of format 8\. Upgrade effect-journal"):
+        with pytest.raises(UnsupportedFormatError, match=rf"level {LEVEL + 1} of format 8\. Upgrade effect-journal"):
             call()
 
     assert not (tmp_path / "target").exists()
@@ -82,7 +84,7 @@ def test_level_that_is_raised_just_before_the_owner_registers_is_refused(
     with pytest.raises(UnsupportedFormatError) as caught:
         journal.open(location)
 
-    assert caught.value.level == 4
+    assert caught.value.level == LEVEL + 1
 
 
 def test_open_waits_for_a_transaction_that_raises_the_level(postgres_url: str, postgres_server: str) -> None:
@@ -92,7 +94,7 @@ def test_open_waits_for_a_transaction_that_raises_the_level(postgres_url: str, p
 
     with ThreadPoolExecutor(1) as pool:
         with connect(postgres_server) as later, later.transaction():
-            later.execute(f"UPDATE {schema}.header SET level = 4")
+            later.execute(f"UPDATE {schema}.header SET level = level + 1")
             opening = pool.submit(journal.open, postgres_url, create=True)
             wait_until(lambda: opening.done() or sql(postgres_url, waiting))
 

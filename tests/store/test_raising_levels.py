@@ -1,4 +1,4 @@
-"""This release raises a journal's level before it writes, which keeps earlier releases out."""
+"""An old journal is upgraded before this release writes to it, and only while it has no other writer."""
 
 import contextlib
 from collections.abc import Callable, Iterator
@@ -14,11 +14,10 @@ from journal._format.records import LEVEL
 from journal._runtime.locations import init, migrate, move
 from journal._runtime.paths import import_postgres, is_postgres_url
 from journal._storage import MIRROR_KEY
-from journal.errors import CorruptRecordError, JournalBusyError, JournalFullError
+from journal.errors import CorruptRecordError, JournalBusyError, JournalFullError, UnsupportedFormatError
 from tests.support.cli import run
 from tests.support.interpreter import Interpreter, InterpreterError
-from tests.support.postgres import Cluster, sql, with_schema
-from tests.support.releases import RC7, Fixture
+from tests.support.postgres import sql
 
 BECOME_EARLIER_RELEASE = """
 from journal._backends.lmdb import format, levels, owners, store
@@ -26,14 +25,14 @@ from journal._backends.lmdb.mirror import control
 
 for module in format, levels, owners, store, control:
     module.LEVEL = 2
-owners._FIRST_ID = 0
 
 if location.startswith("postgresql:"):
-    from journal._backends.postgres import levels, owners, schema
+    from journal._backends.postgres import owners, schema
 
     owners.LEVEL = schema.LEVEL = 2
-    levels.raise_level = lambda *_: None
 """
+
+STOP = "Stop that process and every other one that runs an earlier release"
 
 pytestmark = pytest.mark.slow
 
@@ -82,16 +81,15 @@ def test_new_journal_has_the_level(new_journal_location: Callable[[], str], crea
     assert level_of(location) == LEVEL
 
 
-@in_both_ways
 @pytest.mark.parametrize("is_killed", [False, True])
-def test_level_stays_until_the_earlier_release_has_ended(
-    location: str, old: Interpreter, upgrade: Callable[[str], object], is_killed: bool
+def test_migration_is_refused_until_the_earlier_release_has_ended(
+    location: str, old: Interpreter, is_killed: bool
 ) -> None:
     old.run("j = journal.open(location, create=True)")
 
     for number in 2, 3:  # At first, the old process hasn't written anything.
-        with pytest.raises(JournalBusyError, match="Stop every process of that release"):
-            upgrade(location)
+        with pytest.raises(JournalBusyError, match=STOP):
+            migrate(location)
         old.run(f"j.append('orders', 'pen', op_id='{number}')")
     assert level_of(location) < LEVEL
 
@@ -99,21 +97,53 @@ def test_level_stays_until_the_earlier_release_has_ended(
         old.close()
     else:
         old.run("j.close()")
-    upgrade(location)
+    migrate(location)
 
     assert level_of(location) == LEVEL
 
 
-def test_earlier_release_is_kept_out_by_a_writer_but_not_by_a_reader(
+def test_local_journal_is_upgraded_by_a_writer_once_the_earlier_release_has_ended(
+    tmp_path: Path, old: Interpreter
+) -> None:
+    path = create_with(old, str(tmp_path / "shop"))
+    old.run("j = journal.open(location)")
+
+    with pytest.raises(JournalBusyError, match=STOP):
+        open_and_close(path)
+    old.run("j.append('orders', 'pen', op_id='2'); j.close()")
+    open_and_close(path)
+
+    assert level_of(path) == LEVEL
+
+
+def test_two_processes_that_open_an_old_local_journal_together_both_succeed(
+    tmp_path: Path, old: Interpreter, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = create_with(old, str(tmp_path / "shop"))
+    raise_level = LmdbStore.raise_level
+
+    with contextlib.closing(Interpreter()) as other:
+
+        def be_overtaken(store: LmdbStore) -> None:
+            other.run(f"j = journal.open({path!r})")
+            raise_level(store)
+
+        monkeypatch.setattr(LmdbStore, "raise_level", be_overtaken)
+        with journal.open(path) as j:
+            other.run("j.append('orders', 'pen', op_id='2')")
+            assert j.append("orders", "ink", op_id="3").sequence == 3
+
+
+def test_earlier_release_is_kept_out_by_a_migration_but_not_by_a_reader(
     location: str, old: Interpreter, tmp_path: Path
 ) -> None:
     with journal.open(location, readonly=True) as j:
         j.store.backup(tmp_path / "backup")
     old.run("journal.open(location, create=True).close()")
 
-    open_and_close(location)
+    migrate(location)
 
-    with pytest.raises(InterpreterError, match=r"UnsupportedFormatError.*level 3"):
+    with pytest.raises(InterpreterError, match=f"UnsupportedFormatError.*level {LEVEL}"):
         old.run("journal.open(location)")
 
 
@@ -130,7 +160,7 @@ def test_restored_and_moved_copies_have_the_level(
     assert level_of(restored) == level_of(moved) == LEVEL
 
 
-def test_earlier_release_that_opens_during_the_raise_undoes_it(
+def test_earlier_release_that_opens_during_the_migration_makes_it_fail(
     postgres_url: str, old: Interpreter, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def list_owners_too_early(*_: object) -> list[object]:
@@ -140,8 +170,8 @@ def test_earlier_release_that_opens_during_the_raise_undoes_it(
     create_with(old, postgres_url)
     monkeypatch.setattr(import_postgres("owners"), "read_owners", list_owners_too_early)
 
-    with pytest.raises(JournalBusyError, match="has just opened it"):
-        journal.open(postgres_url)
+    with pytest.raises(JournalBusyError, match="has just started"):
+        migrate(postgres_url)
 
     assert level_of(postgres_url) < LEVEL
 
@@ -150,60 +180,25 @@ def test_earlier_release_that_died_on_another_host_must_be_retired(postgres_url:
     create_with(old, postgres_url)
     sql(postgres_url, "INSERT INTO heartbeats VALUES (7, 'old-pod', 1, 0, ''); UPDATE header SET silent_after = '0'")
     with pytest.raises(JournalBusyError, match="journal store owners retire URL 0000000000000007"):
-        journal.open(postgres_url)
+        migrate(postgres_url)
 
     assert run("store", "owners", "retire", postgres_url, "0000000000000007").exit_code == 0
-    open_and_close(postgres_url)
+    migrate(postgres_url)
 
     assert level_of(postgres_url) == LEVEL
 
 
-def test_raise_that_a_failover_has_lost_is_repeated_before_the_next_write(postgres_url: str) -> None:
+def test_handle_stops_writing_if_a_failover_has_lost_the_migration(postgres_url: str) -> None:
     with journal.open(postgres_url, create=True) as j:
         j.append("orders", "book", op_id="1")
-        sql(postgres_url, "INSERT INTO heartbeats VALUES (7, 'old-pod', 1, 0, '')")
         sql(postgres_url, "UPDATE header SET level = 2, timeline = 'another'")
 
-        with pytest.raises(JournalBusyError, match="Stop every process of that release"):
+        with pytest.raises(UnsupportedFormatError, match="journal store migrate"):
             j.append("orders", "pen", op_id="2")
+
+    migrate(postgres_url)
+    with journal.open(postgres_url) as j:
         assert j.sequence("orders") == 1
-
-        sql(postgres_url, "UPDATE heartbeats SET ended_at = now() WHERE owner = 7")
-        j.append("orders", "pen", op_id="2")
-
-    assert level_of(postgres_url) == LEVEL
-
-
-@pytest.mark.postgres
-def test_role_that_does_not_own_the_schema_upgrades_a_journal_of_rc7_without_a_migration(
-    new_cluster: Callable[[], Cluster], tmp_path: Path
-) -> None:
-    owner = with_schema(new_cluster().url, "journal")
-    Fixture(RC7, "defaults", "postgres").load(owner, tmp_path)
-    sql(owner, "CREATE ROLE service LOGIN PASSWORD 'secret'; CALL grant_access('service', 'writer')")
-
-    open_and_close(owner.replace("postgres@", "service:secret@"))
-
-    assert level_of(owner) == LEVEL
-
-
-@pytest.mark.postgres
-def test_role_that_does_not_own_the_schema_needs_the_routines_of_rc7(
-    new_cluster: Callable[[], Cluster], tmp_path: Path
-) -> None:
-    owner = with_schema(new_cluster().url, "journal")
-    service = owner.replace("postgres@", "service:secret@")
-    Fixture(RC7, "defaults", "postgres").load(owner, tmp_path)
-    sql(owner, "CREATE ROLE service LOGIN PASSWORD 'secret'; CALL grant_access('service', 'writer')")
-    sql(owner, "UPDATE header SET schema_version = 7")  # Those routines couldn't raise the level.
-
-    with pytest.raises(PermissionError, match="journal store migrate"):
-        journal.open(service)
-
-    sql(owner, run("store", "migrate", owner, "--sql").stdout)  # The script replaces only the routines.
-    open_and_close(service)
-
-    assert level_of(owner) == LEVEL
 
 
 def test_journal_without_any_space_opens_and_its_first_write_raises_the_level(
@@ -218,7 +213,7 @@ def test_journal_without_any_space_opens_and_its_first_write_raises_the_level(
         assert j.sequence("orders") == 1
         monkeypatch.undo()
         old.run("j = journal.open(location, create=True)")
-        with pytest.raises(JournalBusyError, match="Stop every process of that release"):
+        with pytest.raises(JournalBusyError, match=STOP):
             j.append("orders", "pen", op_id="2")
 
         old.run("j.close()")
@@ -255,7 +250,7 @@ def test_mirror_is_not_started_while_an_earlier_release_has_the_journal_open(tmp
     path = create_with(old, str(tmp_path / "shop"))
     old.run("j = journal.open(location, create=True)")
 
-    assert "Stop every process of that release" in run("store", "start-mirror", path, mirror).output
+    assert STOP in run("store", "start-mirror", path, mirror).output
     assert list(mirror.iterdir()) == []
 
     old.run("j.close()")

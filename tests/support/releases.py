@@ -11,6 +11,7 @@ from typing import Any
 from zipfile import ZIP_DEFLATED, ZipFile, ZipInfo
 
 import journal
+from journal._runtime import locations
 from journal.testing import ManualClock
 from tests.support import postgres
 
@@ -59,8 +60,11 @@ class Fixture:
                     directory.mkdir(exist_ok=True)
                     (directory / Path(member).name).write_bytes(archive.read(member))
 
-    def load(self, location: str, work: Path) -> None:
-        """Put the journal at `location`, and the provider's record in `work`. A backup is restored."""
+    def load(self, location: str, work: Path, *, migrate: bool = True) -> None:
+        """Put the journal at `location`, and the provider's record in `work`. A backup is restored.
+
+        A schema is migrated too, as an operator does before starting a new release.
+        """
         (work / "provider.jsonl").write_bytes(self.read("provider.jsonl"))
         if self.name == "backup":
             self.unpack(work / "backup")
@@ -72,6 +76,8 @@ class Fixture:
             self.unpack_mirror(work / "kept")
         else:
             load_dump(self.read("dump.sql"), location)
+            if migrate:
+                locations.migrate(location)
 
 
 def archive_path(release: str, store: str) -> Path:

@@ -16,7 +16,7 @@ from pathlib import PurePath
 from typing import BinaryIO, Final
 
 from journal import _storage
-from journal._backends import former_jobs
+from journal._backends import upgrade
 from journal._backends.lmdb import owners, pages, paths, verify
 from journal._backends.lmdb.environment import open_private
 from journal._backends.lmdb.format import decode_header
@@ -94,7 +94,7 @@ def _write(source: str, path: str, fill: Callable[[BinaryIO], None], finish: Cal
         fill(file)
     with open_private(path) as copy:
         decode_header(source, copy.run(Snapshot.header))  # Raises an error for another format.
-        copy.run(former_jobs.check, source)
+        copy.run(upgrade.check_jobs, source)
         check_complete(source, copy.run(_storage.read_value, _storage.MOVE_KEY, MoveRow))
         verify.require_valid(copy.run)
         copy.run(finish, write=True)

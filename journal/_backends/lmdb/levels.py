@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from msgspec.structs import replace
 
+from journal._backends import upgrade
 from journal._backends.lmdb import owners, paths
 from journal._backends.lmdb.environment import Environment
 from journal._backends.lmdb.format import HEADER_KEY, decode_header
 from journal._backends.lmdb.reader import Snapshot
 from journal._format.records import LEVEL, Header
 from journal._storage import encode
-from journal.errors import JournalBusyError
 
 
 def read_header(snapshot: Snapshot) -> Header:
@@ -23,15 +25,30 @@ def save(snapshot: Snapshot, level: int, *, has_mirror: bool) -> None:
     snapshot.put(HEADER_KEY, encode(replace(read_header(snapshot), level=level, has_mirror=has_mirror)))
 
 
-def check_no_earlier_release(snapshot: Snapshot, environment: Environment) -> None:
-    """Raise `JournalBusyError` if the level has yet to be raised, and a process of an earlier release is in the way.
+@dataclass
+class Upgrade:
+    """Implements `upgrade.Steps` inside a write transaction.
 
-    That process may be running an effect. If we raised the level now, its next commit would fail on the changed header,
-    and the effect's outcome would be lost.
+    A process that opens the journal after we have checked the locks finds the changed header at its first commit,
+    before it can start an effect.
+
+    Attributes:
+        owner: The ID of the handle that writes, or 0 if it hasn't claimed one yet.
     """
-    descriptor = environment.descriptors[paths.OWNERS_FILE]
-    if read_header(snapshot).level < LEVEL and owners.has_earlier_release(descriptor):
-        pid = owners.find_earlier_release(snapshot, descriptor)
-        reason = "an earlier release of effect-journal is being run on it"
-        advice = "stop every process of that release, then retry"
-        raise JournalBusyError(environment.directory, pid, reason, advice)
+
+    snapshot: Snapshot
+    environment: Environment
+    owner: int
+    has_mirror: bool
+
+    def is_old(self) -> bool:
+        return read_header(self.snapshot).level < LEVEL
+
+    def require_no_writers(self) -> None:
+        descriptor = self.environment.descriptors[paths.OWNERS_FILE]
+        if owners.has_others(descriptor, self.owner):
+            pid = owners.find_other(self.snapshot, descriptor, self.owner)
+            raise upgrade.writer_error(self.environment.directory, f"process {pid}" if pid else "another process")
+
+    def apply(self) -> None:
+        save(self.snapshot, LEVEL, has_mirror=self.has_mirror)

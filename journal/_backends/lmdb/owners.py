@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-from typing import Final
 
 from journal._backends.lmdb.format import OWNERS
 from journal._backends.lmdb.reader import Snapshot
@@ -17,16 +16,13 @@ from journal._storage import decode_row, encode, pack_u64, read_value, scan_all
 from journal._support import locks, processes
 from journal.errors import CorruptRecordError
 
-_FIRST_ID: Final = 1 << 62
-"""Releases up to 1.0.0rc7 choose lower IDs, so their locks reveal them even before they have written a row."""
-
 
 def claim(descriptor: int) -> tuple[int, OwnerRow]:
     """Lock an unused ID in the owners file `descriptor`. Return `(owner ID, row that identifies this process)`."""
     owner, pid = 0, os.getpid()
     while not owner or not locks.lock_byte(descriptor, owner, locks.EXCLUSIVE):
         # The ID is also a file offset, which is a signed 64-bit integer.
-        owner = _FIRST_ID + (int.from_bytes(os.urandom(8)) >> 3)
+        owner = int.from_bytes(os.urandom(8)) >> 2
     boot, namespace = processes.process_scope()
     return owner, OwnerRow(
         pid=pid,
@@ -54,18 +50,13 @@ def forget_all(snapshot: Snapshot) -> None:
         snapshot.delete(row.key)
 
 
-def has_earlier_release(descriptor: int) -> bool:
-    """Return whether a process of an earlier release has the journal open for writing, or still runs an effect."""
-    return locks.is_locked(descriptor, 1, count=_FIRST_ID - 1)
-
-
-def find_earlier_release(snapshot: Snapshot, descriptor: int) -> int | None:
-    """Return the PID of such a process. It is only known once the process has written a record."""
+def find_other(snapshot: Snapshot, descriptor: int, owner: int) -> int | None:
+    """Return the PID of a live owner other than `owner`. It is only known once that process has written a record."""
     with contextlib.suppress(CorruptRecordError):
         for row in scan_all(snapshot, OWNERS):
-            process = decode_row(row, OwnerRow)
-            if process.level < LEVEL and locks.is_locked(descriptor, int.from_bytes(row.key[1:])):
-                return process.pid
+            other = int.from_bytes(row.key[1:])
+            if other != owner and locks.is_locked(descriptor, other):
+                return decode_row(row, OwnerRow).pid
     return None
 
 

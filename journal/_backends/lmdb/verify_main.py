@@ -8,7 +8,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from journal._backends import former_jobs
+from journal._backends import upgrade
 from journal._backends.lmdb import locking, pages, paths, verify
 from journal._backends.lmdb.environment import SharedEnvironment
 from journal._backends.lmdb.format import decode_header
@@ -28,7 +28,7 @@ def main(directory: str) -> None:
         locking.retry_while_busy(environment.open, WAIT_TIMEOUT_SECONDS)
         _report(environment.run_readonly(lambda _: pages.check_pages(path)))
         decode_header(directory, environment.run_readonly(Snapshot.header))
-        environment.run_readonly(former_jobs.check, directory)
+        environment.run_readonly(upgrade.check_jobs, directory)
         environment.run_readonly(lambda snapshot: _report(verify.check_snapshot(snapshot)))
     except JournalBusyError as error:
         _print(msgspec.json.encode({"pid": error.pid, "reason": error.reason, "advice": error.advice}))
@@ -45,7 +45,7 @@ def main(directory: str) -> None:
 
 def _is_for_another_release(error: UnsupportedFormatError) -> bool:
     """Return whether an error is about an intact journal, as opposed to a damaged file."""
-    return isinstance(error.found, int) or error.found == former_jobs.FOUND
+    return isinstance(error.found, int) or error.found == upgrade.WITH_JOBS
 
 
 def _report(findings: Iterable[Finding]) -> None:

@@ -135,7 +135,6 @@ class PostgresBatch(msgspec.Struct):
             binary.integer(self._count),
             binary.composites(list(map(_Stage.encode, self._stages))),
             binary.integers(self._new_work),
-            binary.NULL,  # `bases` is reserved.
             binary.composites(self._reads) if self._reads else binary.NULL,
             self._rewrites,
             binary.composites(self._wanted) if self._wanted else binary.NULL,

@@ -11,7 +11,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from journal._backends import transfer
-from journal._backends.postgres import levels, owners, schema
+from journal._backends.postgres import owners, schema
 from journal._backends.postgres.binary import pack_bigint, to_jsonb
 from journal._backends.postgres.client import (
     MAINTENANCE_SECONDS,
@@ -88,10 +88,10 @@ class PostgresEndpoint:
         return open_snapshot(ServerSession(self._client, journal_id, readonly=readonly))
 
     def receive(self, header: Header, mark: MoveRow, *, earlier: MoveRow | None) -> transfer.CopyTarget:
-        schema.open_schema(self._client, readonly=False, create=True)
+        existing, _ = schema.open_schema(self._client, readonly=False, create=True)
+        schema.require_current(self._client, existing)
         self._write(_DELETE_UNUSED_SECRET, None)
         self._step("receive", mark, earlier=earlier, journal_id=header.journal_id, created_at=header.created_at)
-        self._write(schema.PREAMBLE + levels.UPDATE_LEVEL + "COMMIT;", None)
         self._received = mark
         return self
 

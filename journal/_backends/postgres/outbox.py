@@ -3,33 +3,22 @@
 from __future__ import annotations
 
 import sys
-from typing import Any, Final
+from typing import Any
 
 import psycopg
 from psycopg.pq import TransactionStatus
 from psycopg.rows import scalar_row
 
+from journal._backends import upgrade
 from journal._backends.postgres.store import PostgresStore
 from journal._format.records import OutboxRow
 from journal._support import django_connections
 from journal._support.imports import is_instance
 
-_HAS_CURRENT_FUNCTIONS: Final = "SELECT pg_catalog.to_regproc(':schema.send_v11') IS NOT NULL"
-"""A journal can be migrated while a handle is open. Trying the call instead would abort the caller's transaction."""
-_V6_ARGUMENTS: Final = (
-    "not_before => 0, handler => '', label_names => '{}', label_values => '{}', trace => '', root => 0, "
-    "in_reaction => false, family => ''"
-)
-"""The functions of a journal that hasn't been migrated require these, for the reserved fields of `OutboxRow`."""
-
 
 def insert(store: PostgresStore, connection: Any, entry: OutboxRow) -> int:
     """Insert an entry with psycopg, SQLAlchemy or Django, and return its ID."""
-    is_migrated = True
-    if store.has_old_routines:
-        is_migrated = _select(connection, store.client.address.qualify(_HAS_CURRENT_FUNCTIONS), {})
-    sql, parameters = _statement(store, entry, is_migrated=is_migrated)
-    return int(_select(connection, sql, parameters))
+    return int(_select(connection, *_statement(store, entry)))
 
 
 def _select(connection: Any, sql: str, parameters: dict[str, Any]) -> Any:
@@ -61,11 +50,7 @@ async def insert_async(store: PostgresStore, connection: Any, entry: OutboxRow) 
     if isinstance(connection, psycopg.AsyncConnection):
         _check("postgresql", _commits_at_once(connection), "Use `async with connection.transaction():`")
         async with psycopg.AsyncCursor(connection, row_factory=scalar_row) as cursor:
-            is_migrated = True
-            if store.has_old_routines:
-                await cursor.execute(store.client.address.qualify(_HAS_CURRENT_FUNCTIONS), prepare=False)
-                (is_migrated,) = await cursor.fetchall()
-            await cursor.execute(*_statement(store, entry, is_migrated=is_migrated), prepare=False)
+            await cursor.execute(*_statement(store, entry), prepare=False)
             return int((await cursor.fetchall())[0])
     if is_instance(connection, "sqlalchemy.ext.asyncio", "AsyncSession", "async_scoped_session"):
         connection = await connection.connection()
@@ -77,8 +62,10 @@ async def insert_async(store: PostgresStore, connection: Any, entry: OutboxRow) 
     )
 
 
-def _statement(store: PostgresStore, entry: OutboxRow, *, is_migrated: bool) -> tuple[str, dict[str, Any]]:
+def _statement(store: PostgresStore, entry: OutboxRow) -> tuple[str, dict[str, Any]]:
     """Return the SQL and its parameters. A role with `enqueuer` access cannot name an actor."""
+    if store.is_old:  # A read-only handle can enqueue too.
+        raise upgrade.migration_error(store.location)
     parameters: dict[str, Any] = {
         "expected_id": store.journal_id,
         "stream": entry.stream.encode(),
@@ -90,13 +77,8 @@ def _statement(store: PostgresStore, entry: OutboxRow, *, is_migrated: bool) -> 
     if entry.actor:
         parameters["actor"] = entry.actor.encode()
     arguments = ", ".join(f"{name} => %({name})s" for name in parameters)
-    if is_migrated:
-        call = f"send_v11({arguments})" if entry.actor else f"enqueue_v11({arguments})"
-    elif entry.actor:
-        call = f"send_v6({arguments}, {_V6_ARGUMENTS}, event => NULL, event_id => NULL)"
-    else:
-        call = f"enqueue_v6({arguments}, {_V6_ARGUMENTS})"
-    return store.client.address.qualify(f"SELECT :schema.{call}"), parameters
+    function = "send_v11" if entry.actor else "enqueue_v11"
+    return store.client.address.qualify(f"SELECT :schema.{function}({arguments})"), parameters
 
 
 def _commits_at_once(connection: psycopg.BaseConnection[Any]) -> bool:

@@ -69,7 +69,7 @@ class Reply(msgspec.Struct, frozen=True, array_like=True):
 
     Attributes:
         follows_witness: Whether this is a commit that was applied directly to the state of its witness, and that has
-            left the outbox empty. The routines of earlier releases never say so.
+            left the outbox empty. The server sends this field only if it is true.
     """
 
     restored_at: int

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, Final, NoReturn
 
 from journal._backends.lmdb.endpoint import write_backup
-from journal._backends.postgres import levels, owners
+from journal._backends.postgres import owners
 from journal._backends.postgres.binary import to_array, to_jsonb
 from journal._backends.postgres.client import LEVEL_TOO_HIGH, REPLY_SECONDS, Client, StatementError
 from journal._backends.postgres.decisions import Results, first_queries
@@ -21,7 +21,7 @@ from journal._backends.postgres.format import to_literal, unpack
 from journal._backends.postgres.listener import Listener
 from journal._backends.postgres.reader import HEAD_QUERY, Query, QueryReader
 from journal._backends.postgres.recent import RecentReads, Send
-from journal._backends.postgres.schema import has_old_routines, open_schema, read_identity, read_move
+from journal._backends.postgres.schema import is_old, open_schema, read_identity, read_move, require_current
 from journal._backends.postgres.session import MANAGE, READ, READ_UNCONFIRMED, ServerSession
 from journal._backends.postgres.shared_reads import SharedReads
 from journal._backends.postgres.snapshot import SnapshotVerifier, open_snapshot
@@ -60,6 +60,7 @@ class PostgresStore(QueryReader, BatchReader, Store):
     """Implements `Store` and `Maintenance`, which document the methods.
 
     Attributes:
+        is_old: Whether the journal needed a migration when it was opened, so that this store must not write events.
         now: Returns the server's time in nanoseconds since the epoch.
         on_heartbeat: Called in the heartbeat thread whenever the server has answered. It must not block.
     """
@@ -73,7 +74,7 @@ class PostgresStore(QueryReader, BatchReader, Store):
         connect: Callable[[], Any] | None = None,
         readonly: bool = False,
         create: bool = False,
-        raises_level: bool = True,
+        allows_old: bool = False,
         wait_timeout: float,
     ) -> None:
         self.client = client = Client(parse_url(url), connect, readonly=readonly)
@@ -86,11 +87,11 @@ class PostgresStore(QueryReader, BatchReader, Store):
         try:
             header, self.is_new = open_schema(client, readonly=readonly, create=create)
             self.journal_id = header["journal_id"]
-            self.has_old_routines = has_old_routines(header)
+            self.is_old = is_old(header)
             check_usable(self.location, read_move(client))
             client.retry_seconds = wait_timeout  # Until here, a wrong address fails at once.
-            if raises_level and not readonly:
-                levels.raise_level(client, header)
+            if not (readonly or allows_old):
+                require_current(client, header)
             self.session = ServerSession(client, self.journal_id, readonly=readonly)
             # With one connection for commits and one for heartbeats, a handle uses at most four. Each listener adds
             # one.

@@ -33,10 +33,10 @@ from journal._backends.postgres.client import (
     StatementError,
 )
 from journal._backends.postgres.decisions import DECISIONS_MAX, DecisionReader, DependencyError, Results, prefetch
-from journal._backends.postgres.levels import raise_level
 from journal._backends.postgres.listener import EVENT
 from journal._backends.postgres.owners import Heartbeat
 from journal._backends.postgres.recent import RecentReads
+from journal._backends.postgres.schema import require_current
 from journal._backends.postgres.session import COMMIT, ServerSession, Version, Witness
 from journal._backends.rewrites import affected_positions, plan_rewrites
 from journal._format.records import INTENT, OperationRecord, StoredEffectEvent
@@ -115,9 +115,9 @@ class Writer:
                 # could see our new intent, find its owner silent, and take over a running effect.
                 with self._session.client.public_errors():
                     self._session.client.retry(self._heartbeat.send)
-                # It may also have undone the raising of the level, which would let earlier releases misread our writes.
+                # It may also have undone the migration, which would let earlier releases misread our writes.
                 (header,) = self._session.client.select("SELECT level, schema_version FROM :schema.header")
-                raise_level(self._session.client, header)
+                require_current(self._session.client, header)
                 self._restore_id = (
                     witness.restored_at,
                     restore.restore_id if (restore := read_restored(reader)) else "",

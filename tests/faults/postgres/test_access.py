@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 import journal
+from journal._runtime.paths import import_postgres
 from tests.integration.docs.pages import ROOT, read_blocks
 from tests.support import postgres
 from tests.support.cli import fill, run
@@ -192,8 +193,8 @@ def test_owner_that_grants_access_to_itself_locks_out_a_role_that_may_read_all_d
 
 def test_dump_of_rc8_needs_a_migration_before_the_grants(cluster: Cluster, owner: str, tmp_path: Path) -> None:
     reader, _, _, writer = add_roles(cluster, *ACCESS_LEVELS)
-    Fixture("v1.0.0rc8", "giving_up", "postgres").load(owner, tmp_path)
-    journal.open(owner).close()
+    Fixture("v1.0.0rc8", "giving_up", "postgres").load(owner, tmp_path, migrate=False)
+    import_postgres("store").PostgresStore(owner, allows_old=True, wait_timeout=10).close()  # records the lineage
     restore_without_privileges(cluster, owner)
     grant_each_level(owner)
     assert ("reader", "apply_batch") in sql(owner, CALLABLE_ROUTINES)
@@ -228,7 +229,7 @@ def test_each_role_keeps_its_access_through_a_migration(
     from psycopg.errors import InsufficientPrivilege
 
     reader, enqueuer, sender, writer = add_roles(cluster, *ACCESS_LEVELS)
-    earlier.load(owner, tmp_path)
+    earlier.load(owner, tmp_path, migrate=False)
     grant_each_level(owner)
     sql(owner, "GRANT EXECUTE ON FUNCTION send_v6 TO sender WITH GRANT OPTION")
     sql(owner, "ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO reader, enqueuer")

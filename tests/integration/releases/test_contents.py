@@ -49,7 +49,7 @@ def test_fixtures_have_every_record_type_and_table(
         if fixture.name == "backup":  # To restore it, this version would write rows of its own.
             continue
         location = url or str(tmp_path / f"{fixture.release}-{fixture.name}")
-        fixture.load(location, tmp_path)
+        fixture.load(location, tmp_path, migrate=False)
         with journal.open(location, readonly=True) as j:
             records += records_in(j._store)
             tables |= tables_in(j._store)

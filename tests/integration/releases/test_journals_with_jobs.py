@@ -11,7 +11,7 @@ from journal.errors import UnsupportedFormatError
 from tests.support import cli, postgres
 from tests.support.releases import STORES, WITH_JOBS, Fixture, fixtures_of
 
-REFUSAL = r"App.*1\.0\.0rc6"
+REFUSAL = "App.*the release that wrote it"
 ONLY_IN_OUTBOX = Fixture(WITH_JOBS, "outbox", "postgres")
 REFUSED = [
     pytest.param(fixture, id=f"{fixture.name}-{store}", marks=getattr(pytest.mark, store))
@@ -44,7 +44,7 @@ async def open_async(location: str) -> None:
 
 @pytest.mark.parametrize("fixture", REFUSED)
 def test_journal_is_refused_and_unchanged(fixture: Fixture, location: str, tmp_path: Path) -> None:
-    fixture.load(location, tmp_path)
+    fixture.load(location, tmp_path, migrate=False)
     before = contents(location)
     calls: list[Callable[[], object]] = [
         lambda: journal.open(location).close(),
@@ -66,7 +66,7 @@ def test_journal_is_refused_and_unchanged(fixture: Fixture, location: str, tmp_p
     for command in commands:
         result = cli.run("store", *command)
         assert result.exit_code == 2, command
-        assert "1.0.0rc6" in result.output, command
+        assert "used by App" in result.output, command
         assert contents(location) == before, command
 
 
@@ -109,3 +109,16 @@ def test_job_in_the_outbox_is_rejected_and_kept(postgres_url: str, tmp_path: Pat
         (entry,) = j.admin.outbox()
         assert (entry.stream, entry.op_id) == ("welcome", "ann")
         assert "a job of an App" in str(entry.reason)
+
+
+@pytest.mark.postgres
+def test_migration_script_refuses_a_journal_with_jobs(postgres_url: str, tmp_path: Path) -> None:
+    from psycopg.errors import RaiseException
+
+    Fixture(WITH_JOBS, "submitted", "postgres").load(postgres_url, tmp_path, migrate=False)
+    before = contents(postgres_url)
+
+    with pytest.raises(RaiseException, match="used by App"):
+        postgres.sql(postgres_url, cli.run("store", "migrate", postgres_url, "--sql").stdout)
+
+    assert contents(postgres_url) == before

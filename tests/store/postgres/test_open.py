@@ -122,8 +122,8 @@ def test_newer_schema_is_rejected_once_it_drops_this_version(postgres_url: str) 
     sql(postgres_url, "UPDATE header SET schema_version = schema_version + 1")
 
     with journal.open(postgres_url) as j:
-        sql(postgres_url, "UPDATE header SET schema_version = 8, oldest_client = 7")
-        assert_rejected(postgres_url, UnsupportedFormatError, "found schema version 8")
+        sql(postgres_url, "UPDATE header SET schema_version = 1000, oldest_client = 999")
+        assert_rejected(postgres_url, UnsupportedFormatError, "found schema version 1000")
         with pytest.raises(JournalClosedError, match="newer release"):
             j.append("s", 1, op_id="1")
 

@@ -10,7 +10,7 @@ from functools import partial
 from typing import BinaryIO, Final, NamedTuple
 
 from journal import _storage
-from journal._backends import former_jobs
+from journal._backends import upgrade
 from journal._backends.lmdb import owners
 from journal._backends.lmdb.environment import open_private
 from journal._backends.lmdb.mirror import control, setting, writer
@@ -31,12 +31,12 @@ def verify(directory: str) -> Iterator[Finding]:
             older, last = mirror.read_headers()
             torn = _describe_torn_frame(mirror, last)
             for frame in _replay(mirror, older, last):
-                job_rows |= {key: value for key, value in frame.changes().items() if former_jobs.is_job_row(key)}
+                job_rows |= {key: value for key, value in frame.changes().items() if upgrade.is_job_row(key)}
     except CorruptRecordError as error:
         yield Finding("file", None, f"{error.reason}; {error.advice}")
     else:
         if any(job_rows.values()):
-            raise former_jobs.refusal(directory)
+            raise upgrade.jobs_error(directory)
         if torn:
             yield Finding("file", None, torn)
 

@@ -1,17 +1,32 @@
--- Install this release's routines and views in a journal. Other processes may go on writing.
+-- Install this release's routines and views in a journal, and raise its level. No process may have it open for writing.
 DO $migrate$
 DECLARE
     is_new boolean := to_regclass(':schema.header') IS NULL;
     has_outbox_v11 boolean := to_regproc(':schema.send_v11') IS NOT NULL;
     routine record;
     holder record;
+    writer record;
 BEGIN
 {first_step}
     IF (SELECT format_version FROM :schema.header) <> {format_version} THEN
         RAISE 'the journal does not have format {format_version}; run `journal store migrate` without --sql for details';
     END IF;
-    IF (SELECT schema_version FROM :schema.header) >= {routines_version} THEN
+    IF (SELECT schema_version >= {routines_version} AND level >= {level} FROM :schema.header) THEN
         RETURN;
+    END IF;
+
+    -- A process inserts its owner's row under a lock on the header. Once we have that lock, we therefore either see
+    -- the row, or the process waits for our commit and can't write afterwards. Without the lock, it could start an
+    -- effect just after our check, and would then be unable to record the outcome.
+    PERFORM FROM :schema.header FOR UPDATE;
+    SELECT * INTO writer FROM :schema.heartbeats WHERE ended_at IS NULL AND owner <> ALL (ARRAY{dead_owners}::bigint[]);
+    IF FOUND THEN
+        RAISE 'process % on % has the journal open for writing. Stop that process, then retry. If it has already '
+            'stopped, run `journal store owners retire URL %`',
+            writer.pid, writer.host, lpad(to_hex(writer.owner), 16, '0') USING ERRCODE = 'JR011';
+    END IF;
+    IF (SELECT level FROM :schema.header) < {level} AND EXISTS ({job_rows}) THEN
+        RAISE 'the journal was used by App; run `journal store migrate` without --sql for details';
     END IF;
 
     -- A replaced routine keeps its owner and privileges. An added one must belong to the journal's owner too.
@@ -50,15 +65,9 @@ BEGIN
             END LOOP;
             CONTINUE WHEN routine.old IS NULL;
 
-            -- The old function only stays to tell a process of an earlier release what is wrong. Replace it before
-            -- reading its grants. Otherwise an operator's REVOKE could commit in between, and we would undo it.
-            EXECUTE format(
-                'CREATE OR REPLACE FUNCTION %s(%s) RETURNS bigint LANGUAGE plpgsql SECURITY INVOKER AS %L',
-                routine.old, pg_get_function_arguments(routine.old), $body$
-                BEGIN
-                    RAISE feature_not_supported USING MESSAGE = 'the event was not enqueued, because the journal has '
-                        'been migrated for a newer release of effect-journal; upgrade this process, then retry';
-                END $body$);
+            -- Lock the old function by changing it before we read its grants. Otherwise an operator's REVOKE could
+            -- commit in between, and we would undo it.
+            EXECUTE format('ALTER FUNCTION %s SECURITY INVOKER', routine.old);
             FOR holder IN
                 SELECT CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END AS role,
                     CASE WHEN is_grantable THEN 'WITH GRANT OPTION' END AS option
@@ -69,6 +78,15 @@ BEGIN
         END LOOP;
     END IF;
 
-    -- This comes last, because a process that opens the journal waits for the row's lock.
-    UPDATE :schema.header SET schema_version = {routines_version};
+    -- Drop what only earlier versions of the routines have used.
+    IF NOT is_new THEN
+        SET LOCAL client_min_messages = warning;
+        DROP VIEW IF EXISTS :schema.jobs;
+        DROP FUNCTION IF EXISTS :schema.enqueue_v6, :schema.send_v6, :schema.to_labels;
+        ALTER TYPE :schema.batch DROP ATTRIBUTE IF EXISTS bases;
+        DROP TYPE IF EXISTS :schema.basis;
+    END IF;
+
+    UPDATE :schema.header SET (schema_version, oldest_client, level) = ({routines_version}, {oldest_client}, {level});
+    PERFORM :schema.barrier();
 END $migrate$;

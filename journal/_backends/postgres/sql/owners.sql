@@ -124,8 +124,6 @@ BEGIN
             jsonb_populate_record(CAST(NULL AS :schema.witness), argument), action = 'mark_restored');
     WHEN 'append_gap' THEN
         PERFORM :schema.append_gap((argument -> 'head')::bigint, (argument -> 'backup_head')::bigint);
-    WHEN 'raise_level' THEN  -- levels.py checks the owners in the same transaction
-        UPDATE :schema.header SET level = argument::integer WHERE level < argument::integer;
     WHEN 'trim' THEN
         PERFORM :schema.delete_expired_owners(NULL::integer);
         DELETE FROM :schema.receipts AS old

@@ -16,7 +16,7 @@ CREATE TABLE header (
     format_version integer NOT NULL,  -- the format of the records and index rows
     level integer NOT NULL DEFAULT 0  -- a release must know this level of the format to open the journal
 );
-INSERT INTO header (schema_version, oldest_client, format_version) VALUES (0, 6, 8);
+INSERT INTO header (schema_version, oldest_client, format_version) VALUES (0, 0, 8);  -- migrate.sql sets the rest
 
 CREATE TABLE log (
     position bigint PRIMARY KEY,

@@ -36,9 +36,6 @@ CREATE TYPE :schema.stage AS (
     tagged_count integer  -- null instead of 0
 );
 
--- The type of a reserved field of batch.
-CREATE TYPE :schema.basis AS (writes integer[], heads bigint[], digests bytea[]);
-
 -- A query that a decision relied on, and the SHA-256 hash of its result.
 CREATE TYPE :schema.read AS (write integer, query :schema.query, digest bytea);
 
@@ -55,7 +52,6 @@ CREATE TYPE :schema.batch AS (
     write_count integer,
     stages :schema.stage[],
     new_work integer[],  -- the writes that a retired owner may not make
-    bases :schema.basis[],  -- reserved and always null, because clients of all releases send the fields by position
     reads :schema.read[],
     rewrites :schema.rewrites,
     wanted :schema.wanted_range[],

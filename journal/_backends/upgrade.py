@@ -1,0 +1,91 @@
+"""Upgrades a journal that an earlier release has stored. The rest of the library writes only to current journals.
+
+A journal is *old* if its header has a lower level than `LEVEL` or, on PostgreSQL, shows older SQL routines. You can
+read it as it is, but it has to be upgraded before anything is written. That raises the level and replaces the routines,
+which keeps out the releases that would misread the journal. No stored record changes.
+
+LMDB upgrades in the first commit. PostgreSQL needs the role that owns the schema, and so demands `store migrate`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Final, Protocol
+
+from journal._format.records import FORMAT_VERSION
+from journal._format.tables import RESERVED_TABLES
+from journal._storage import Reader
+from journal.errors import CorruptRecordError, JournalBusyError, UnsupportedFormatError
+
+WITH_JOBS: Final = "one that was used by App, which this version no longer has"
+"""The `found` of the error for a journal that has jobs."""
+_JOBS_ADVICE: Final = (
+    "finish its jobs with the release that wrote it, and then copy its events to a new journal with "
+    "`j.store.import_events`"
+)
+
+
+class Steps(Protocol):
+    """The parts of an upgrade that depend on the store."""
+
+    def is_old(self) -> bool:
+        """Return whether the header shows that the journal needs an upgrade."""
+
+    def require_no_writers(self) -> None:
+        """Raise the error of `writer_error` if another handle may have the journal open for writing."""
+
+    def apply(self) -> None:
+        """Upgrade the journal in one transaction. A writer that opens it meanwhile must fail, or make this fail."""
+
+
+def run(steps: Steps) -> bool:
+    """Upgrade a journal if it's old, and return whether it was.
+
+    Another writer may be running an effect. If we upgraded the journal under it, its next commit would fail, and the
+    effect's outcome would be lost. Raise `JournalBusyError` in that case, and change nothing.
+    """
+    if not steps.is_old():
+        return False
+    steps.require_no_writers()
+    steps.apply()
+    return True
+
+
+def writer_error(location: str, process: str = "another process", more_advice: str = "") -> JournalBusyError:
+    """Return the error for an upgrade that a writer is in the way of."""
+    reason = f"it has to be upgraded for this release, but {process} has it open for writing"
+    advice = "stop that process and every other one that runs an earlier release of effect-journal, then retry"
+    return JournalBusyError(location, None, reason, f"{advice}. {more_advice}" if more_advice else advice)
+
+
+def migration_error(location: str) -> UnsupportedFormatError:
+    """Return the error for an attempt to write to an old journal on PostgreSQL."""
+    advice = (
+        "stop every process that writes to it, run `journal store migrate URL` as the role that owns the schema, and "
+        "then open it again"
+    )
+    return UnsupportedFormatError(location, "one that hasn't been migrated for this release", FORMAT_VERSION, advice)
+
+
+def check_jobs(reader: Reader, location: str) -> None:
+    """Raise `UnsupportedFormatError` if the journal was used by the job engine `App`. Only an old one can have been.
+
+    This version would report the records of its jobs as corrupt, and the unfinished jobs would never run. A row in any
+    of its tables counts, because an `App` could record effects, limits and pauses without ever saving a handler.
+    """
+    for key_range in RESERVED_TABLES:
+        # A corrupt row may belong to a neighbouring table, and must not keep a service from starting.
+        with contextlib.suppress(CorruptRecordError):
+            (rows,) = reader.locate([key_range], 1)
+            if rows:
+                raise jobs_error(location)
+
+
+def is_job_row(key: bytes) -> bool:
+    """Return whether a row belongs to one of the tables of `App`."""
+    return any(start <= key < end for start, end in RESERVED_TABLES)
+
+
+def jobs_error(location: str) -> UnsupportedFormatError:
+    """Return the error for a journal that has such a row."""
+    return UnsupportedFormatError(location, WITH_JOBS, FORMAT_VERSION, _JOBS_ADVICE)
