@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 import journal
-from tests.integration.releases.edits import EDITS
+from tests.integration.releases.ports import ported_program
 from tests.support import cli, models
 from tests.support.releases import (
     CONTINUED_RELEASES,
@@ -72,16 +72,6 @@ def unpack_logs(fixture: Fixture, work: Path) -> list[Path]:
     return logs
 
 
-def edited_program(release: str, directory: Path) -> Path:
-    shutil.copytree(RELEASES / release / "program", directory)
-    for edit in EDITS.get(release, []):
-        files = [file for file in directory.glob(edit.files) if edit.old in file.read_text()]
-        assert files, edit
-        for file in files:
-            file.write_text(file.read_text().replace(edit.old, edit.new))
-    return directory
-
-
 def requests_in(record: bytes) -> list[Any]:
     return [json.loads(line) for line in sorted(record.splitlines())]
 
@@ -112,7 +102,7 @@ def test_journal_finishes_as_it_does_without_an_upgrade(
     fixture.load(location, tmp_path)
 
     run_command("store", "verify", location)
-    run_program(edited_program(fixture.release, tmp_path / "program"), "finish", fixture.name, location, tmp_path)
+    run_program(ported_program(fixture.release, tmp_path / "program"), "finish", fixture.name, location, tmp_path)
 
     requests = requests_in((tmp_path / "provider.jsonl").read_bytes())
     counts = Counter(each["what"] for each in requests if each["outcome"] == "done")
@@ -135,7 +125,7 @@ def test_effect_without_a_period_becomes_uncertain_if_a_release_started_it_a_day
     fixture = Fixture(RC7, "unfinished", store)
     location = new_location(fixture, tmp_path, request)
     fixture.load(location, tmp_path)
-    program = edited_program(fixture.release, tmp_path / "program")
+    program = ported_program(fixture.release, tmp_path / "program")
 
     run_program(program, "finish", fixture.name, location, tmp_path)
 
@@ -149,7 +139,7 @@ def test_effect_without_a_period_becomes_uncertain_if_a_release_started_it_a_day
     assert len(uncertain) == len(payments) == 6
 
 
-def finish_without_edits(fixture: Fixture, work: Path, request: pytest.FixtureRequest) -> tuple[list[Any], Any]:
+def finish_without_ports(fixture: Fixture, work: Path, request: pytest.FixtureRequest) -> tuple[list[Any], Any]:
     """Let the release's own program finish, and return the provider's requests and the report."""
     location = new_location(fixture, work, request)
     fixture.load(location, work)
@@ -163,7 +153,7 @@ def test_interrupted_intent_that_declares_nothing_becomes_uncertain_if_the_progr
 ) -> None:
     fixture = Fixture("v1.0.0-undeclared", "undeclared", store)
 
-    requests, report = finish_without_edits(fixture, tmp_path, request)
+    requests, report = finish_without_ports(fixture, tmp_path, request)
 
     # Only the payment that had raised `NotPerformed` is sent again.
     old_requests = requests_in(fixture.read("provider.jsonl"))
@@ -180,7 +170,7 @@ def test_on_unresolved_still_retries_an_interrupted_intent_if_the_program_is_unc
 ) -> None:
     fixture = Fixture("v1.0.0-undeclared", "with_policy", store)
 
-    requests, report = finish_without_edits(fixture, tmp_path, request)
+    requests, report = finish_without_ports(fixture, tmp_path, request)
 
     assert requests == requests_in(fixture.read("provider-finished.jsonl"))
     assert report == fixture.report()
@@ -202,7 +192,7 @@ def test_unsent_intent_that_a_release_committed_with_the_previous_event_runs_onc
         (intent,) = j.effects(phase="intent")
     assert intent.position == outcome.position + 1
 
-    run_program(edited_program(fixture.release, tmp_path / "program"), "finish", fixture.name, location, tmp_path)
+    run_program(ported_program(fixture.release, tmp_path / "program"), "finish", fixture.name, location, tmp_path)
 
     assert requests_in(provider.read_bytes()) == requests_in(fixture.read("provider-finished.jsonl"))
 
@@ -223,7 +213,7 @@ def test_backup_that_is_confirmed_with_the_logs_of_a_release_repeats_no_effect(
     assert cli.run_json("status", location)[0]["lost_effects"] == 3
     # The release's program sends new requests as soon as it has repeated the lost ones.
     run_command("store", "release", location, "--give-up", "--reason", "the program repeats them")
-    run_program(edited_program(backed_up.release, tmp_path / "program"), "finish", backed_up.name, location, tmp_path)
+    run_program(ported_program(backed_up.release, tmp_path / "program"), "finish", backed_up.name, location, tmp_path)
 
     assert requests_in(provider.read_bytes()) == requests_in(backed_up.read("provider-finished.jsonl"))
 
@@ -237,7 +227,7 @@ def test_restore_repeats_no_effect_of_a_timer_or_a_handled_failure_that_a_releas
 
     run_command("store", "confirm-restored", location, "--logs", str(log), "--look-up-for", "0", "--reason", "restored")
     run_command("store", "release", location, "--give-up", "--reason", "the program repeats them")
-    run_program(edited_program(fixture.release, tmp_path / "program"), "finish", fixture.name, location, tmp_path)
+    run_program(ported_program(fixture.release, tmp_path / "program"), "finish", fixture.name, location, tmp_path)
 
     requests = requests_in((tmp_path / "provider.jsonl").read_bytes())
     assert requests == requests_in(fixture.read("provider-finished.jsonl"))
@@ -271,7 +261,7 @@ def test_logs_of_a_release_pass_the_audit_before_and_after_this_version_adds_lin
 
     for log in logs:
         run_command("audit", "logs", location, str(log), "--complete")
-    run_program(edited_program(backed_up.release, tmp_path / "program"), "finish", backed_up.name, location, tmp_path)
+    run_program(ported_program(backed_up.release, tmp_path / "program"), "finish", backed_up.name, location, tmp_path)
     for log in logs:
         run_command("audit", "logs", location, str(log), "--complete")
 
@@ -287,5 +277,5 @@ def test_types_that_a_release_recorded_after_a_restore_are_still_compared(
 
 
 def test_fixtures_are_unchanged() -> None:
-    """If this fails, restore the files. A change to a program belongs in edits.py."""
+    """If this fails, restore the files. A change to a program belongs in ported/."""
     assert {release: checksum(release) for release in RELEASE_NAMES} == CHECKSUMS
