@@ -58,7 +58,7 @@ BEGIN
         INSERT INTO :schema.heartbeats (owner, host, pid, process_start, process_scope, ended_at)
         SELECT unnest(s.owners), '', 0, 0, '', now();
         PERFORM setval(':schema.outbox_ids', max(:schema.to_bigint(substr(key, 2))))
-        FROM :schema.map WHERE key >= E'\\x0f' AND key < E'\\x12';  -- HELD, OUTBOX and REFUSED
+        FROM :schema.map WHERE key >= E'\\x0f' AND key < E'\\x12';  -- UNCHECKED, OUTBOX and REFUSED
         h := :schema.with_lineage(h, s.failover, s.fsync);
         UPDATE :schema.header
         SET (transfer_id, object_ids, system_id, timeline) = (NULL, h.object_ids, h.system_id, h.timeline);

@@ -74,5 +74,5 @@ SELECT :schema.to_bigint(substr(key, 2)) AS id, :schema.to_time(:schema.to_bigin
     :schema.to_text(field[5])::json AS data,
     CASE WHEN key >= E'\\x11' THEN :schema.to_text(field[6]) END AS reason
 FROM :schema.map, :schema.unpack_entry(value) AS field
-WHERE key >= E'\\x0f' AND key < E'\\x12';  -- HELD, OUTBOX and REFUSED
+WHERE key >= E'\\x0f' AND key < E'\\x12';  -- UNCHECKED, OUTBOX and REFUSED
 COMMENT ON VIEW :schema.outbox IS 'Enqueued operations that are not in the log. A refused one has a reason.';
