@@ -1,14 +1,13 @@
 """The interface between the journal's rules and its stores.
 
 A store holds an append-only log and a sorted map of rows. The first byte of a row's key is its table. *Index rows*
-follow from the log by `index_changes`, so they can be verified and rebuilt. *Data rows*, such as saved cursors, are
+follow from the log by `tables.index_keys`, so they can be verified and rebuilt. *Data rows*, such as saved cursors, are
 written explicitly. A new feature adds tables and record types to `journal._format`, and a method only to save round
 trips.
 
 This module does no I/O. Its implementations are in `journal._backends`.
 """
 
-# ruff: noqa: PLC0414 - the names of `packing` and `tables` are part of this interface
 from __future__ import annotations
 
 import operator
@@ -21,45 +20,11 @@ from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
 
 import msgspec
 
-from journal._format.packing import (
-    DIGEST_BYTES as DIGEST_BYTES,
-    TIME_MAX as TIME_MAX,
-    digest as digest,
-    encode as encode,
-    pack_u64 as pack_u64,
-)
+from journal._format.packing import pack_u64
 from journal._format.records import GAP_END_MIN, GapRecord, LogRecord, OperationRecord, RestoredRow
 from journal._format.tables import (
-    CURSOR_ACTIONS as CURSOR_ACTIONS,
-    CURSORS as CURSORS,
-    DATA_TABLES as DATA_TABLES,
-    DELETIONS as DELETIONS,
-    EFFECTS as EFFECTS,
-    EPOCHS as EPOCHS,
-    GAPS as GAPS,
-    HANDLED_FAILURES as HANDLED_FAILURES,
-    IDENTITIES as IDENTITIES,
-    INDEX_TABLES as INDEX_TABLES,
-    LATE_OUTCOMES as LATE_OUTCOMES,
-    LOGGED_EFFECTS as LOGGED_EFFECTS,
-    META as META,
-    NAME_BYTES_MAX as NAME_BYTES_MAX,
-    OPEN as OPEN,
-    OUTBOX as OUTBOX,
-    PENDING_OUTCOMES as PENDING_OUTCOMES,
-    PHASES as PHASES,
-    PRUNED as PRUNED,
-    REFUSED as REFUSED,
-    SNAPSHOTS as SNAPSHOTS,
-    STEPS as STEPS,
-    STREAMS as STREAMS,
-    UNCHECKED as UNCHECKED,
-    UNRESOLVED as UNRESOLVED,
-    identity_key as identity_key,
-    index_keys as index_keys,
-    replica_key as replica_key,
-    shorten as shorten,
-    superseded as superseded,
+    GAPS,
+    RESTORED_KEY,
 )
 from journal._support.generics import Answered, T
 from journal.errors import CorruptRecordError
@@ -75,11 +40,6 @@ else:
 CLOSED: Final = "it was closed"
 """The `closed_reason` of a store that has not failed."""
 
-LOG_SECRET_KEY: Final = META + b"log-secret"
-LOGGED_CONTENTS: Final = META + b"lost-content/"
-MIRROR_KEY: Final = META + b"mirror"
-MOVE_KEY: Final = META + b"move"
-RESTORED_KEY: Final = META + b"restored"
 MISSING: Final = "it is missing from the log"
 """The `problem` of a row whose record does not exist."""
 

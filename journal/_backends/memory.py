@@ -16,7 +16,7 @@ import msgspec
 from journal import _storage
 from journal._backends.rewrites import Rewrites, read_plan
 from journal._format.records import LogRecord, OperationRecord
-from journal._format.tables import index_changes, tag_rows
+from journal._format.tables import INDEX_TABLES, STREAMS, index_changes, index_keys, superseded, tag_rows
 from journal._support.generics import Method
 from journal.errors import JournalClosedError
 from journal.values import Finding
@@ -169,7 +169,7 @@ class MemoryStore(_storage.Store):
         for record in records:
             self._log.append(record)
             if isinstance(record, OperationRecord):
-                _, last = self._rows.get(_storage.STREAMS + record.stream.encode(), (0, None))
+                _, last = self._rows.get(STREAMS + record.stream.encode(), (0, None))
                 counts[record.stream] += 1
                 sequences.append(int.from_bytes(last or b"") + counts[record.stream])
                 self._log[-1] = msgspec.structs.replace(record, sequence=sequences[-1])
@@ -217,10 +217,10 @@ class MemoryStore(_storage.Store):
     def verify(self) -> Iterator[Finding]:
         log = dict(self._records(0))
         actual = {(key, position) for key, (position, value) in self._rows.items() if value is None}
-        current = log.keys() - {_storage.superseded(*entry) for entry in log.items()}
-        expected = {(key, position) for position in current for key in _storage.index_keys(log[position])}
+        current = log.keys() - {superseded(*entry) for entry in log.items()}
+        expected = {(key, position) for position in current for key in index_keys(log[position])}
         return (
-            Finding(_storage.INDEX_TABLES[key[:1]], position, "the index does not match the log")
+            Finding(INDEX_TABLES[key[:1]], position, "the index does not match the log")
             for key, position in sorted(expected ^ actual)
         )
 

@@ -13,7 +13,8 @@ import msgspec
 from msgspec.structs import replace
 
 from journal._format.records import LogRecord, PrunedRecord
-from journal._storage import Reader, index_keys
+from journal._format.tables import index_keys
+from journal._storage import Reader
 
 Rewrites = Sequence[tuple[int, LogRecord]]
 

@@ -17,14 +17,24 @@ import msgspec
 
 from journal import _storage
 from journal._codec.keys import decode_key, key_text
-from journal._format import records
+from journal._format import packing, records
 from journal._format.chain import first_link, follows
 from journal._format.tables import (
+    CURSOR_ACTIONS,
+    CURSORS,
     DEFERRED_EVENTS,
+    DELETIONS,
     FAILED_EVENTS,
     HOLDS,
+    LOG_SECRET_KEY,
+    LOGGED_CONTENTS,
+    LOGGED_EFFECTS,
     LOST_WORK,
+    MIRROR_KEY,
+    MOVE_KEY,
     RESOLVED_EVENTS,
+    RESTORED_KEY,
+    SNAPSHOTS,
     STREAM_RECORDS,
     TAG_COMPLETE,
     TAG_MARKS,
@@ -33,7 +43,9 @@ from journal._format.tables import (
     TIMER_HOOKS,
     TIMER_LISTS,
     WAITING,
+    index_keys,
     stream_row,
+    superseded,
 )
 from journal.errors import CorruptRecordError
 from journal.values import Finding
@@ -54,20 +66,20 @@ _POSITIONS: Final = range(1 << 56)
 """The positions that fit into a log key of LMDB."""
 _TIMES: Final = range(-(1 << 63), 1 << 63)
 """The times that fit into a column of PostgreSQL."""
-_TAG_VALUE_KEY_BYTES: Final = len(TAG_VALUES) + _storage.DIGEST_BYTES
+_TAG_VALUE_KEY_BYTES: Final = len(TAG_VALUES) + packing.DIGEST_BYTES
 _ROW_TYPES: Final[dict[bytes, Any]] = {
-    _storage.MIRROR_KEY: records.MirrorRow,
-    _storage.MOVE_KEY: records.MoveRow,
-    _storage.RESTORED_KEY: records.RestoredRow,
-    _storage.LOG_SECRET_KEY: bytes,
-    _storage.LOGGED_CONTENTS: str,
-    _storage.LOGGED_EFFECTS: records.LoggedEffectRow,
-    _storage.CURSORS: records.CursorRow,
-    _storage.CURSOR_ACTIONS: records.ActionRow,
-    _storage.SNAPSHOTS: records.SnapshotRow,
+    MIRROR_KEY: records.MirrorRow,
+    MOVE_KEY: records.MoveRow,
+    RESTORED_KEY: records.RestoredRow,
+    LOG_SECRET_KEY: bytes,
+    LOGGED_CONTENTS: str,
+    LOGGED_EFFECTS: records.LoggedEffectRow,
+    CURSORS: records.CursorRow,
+    CURSOR_ACTIONS: records.ActionRow,
+    SNAPSHOTS: records.SnapshotRow,
     HOLDS: records.HoldRow,
     LOST_WORK: records.LostRow,
-    _storage.DELETIONS: records.DeletionRow,
+    DELETIONS: records.DeletionRow,
     FAILED_EVENTS: records.FailedRow,
     TAG_COMPLETE: records.RequiredTags,
     TAG_MARKS: records.TagMarkRow,
@@ -76,7 +88,7 @@ _ROW_TYPES: Final[dict[bytes, Any]] = {
     TIMER_LISTS: list[records.TimerRow],
 }
 """The type of a row's value, by its key, by its table, or by one of `_ROW_PREFIXES`."""
-_ROW_PREFIXES: Final = (_storage.LOGGED_EFFECTS, HOLDS, LOST_WORK, FAILED_EVENTS, TAG_MARKS, TAG_NEEDS)
+_ROW_PREFIXES: Final = (LOGGED_EFFECTS, HOLDS, LOST_WORK, FAILED_EVENTS, TAG_MARKS, TAG_NEEDS)
 
 
 class Verifier(ABC):
@@ -126,7 +138,7 @@ class Verifier(ABC):
             yield INCOMPLETE
 
     def _is_incomplete(self) -> bool:
-        (content,) = self.contents([_storage.MOVE_KEY])
+        (content,) = self.contents([MOVE_KEY])
         return bool(content) and msgspec.msgpack.decode(content[8:], type=records.MoveRow).state == "incoming"
 
     def _check_log(self) -> Iterator[Finding]:
@@ -153,18 +165,16 @@ class Verifier(ABC):
             link, last = stored, position
 
             # Unlike `index_changes`, this counts a key twice if a record took it without superseding its holder.
-            previous = _storage.superseded(position, record)
+            previous = superseded(position, record)
             if previous in live:  # Its rows have not been added yet.
                 del live[previous]
             elif previous > 0 and (old := self.record_at(previous)):
-                self.balance -= sum([hash(key + _storage.pack_u64(previous)) for key in _storage.index_keys(old)])
-            live[position] = _storage.index_keys(record)
+                self.balance -= sum([hash(key + packing.pack_u64(previous)) for key in index_keys(old)])
+            live[position] = index_keys(record)
             if kind in STREAM_RECORDS:
                 key, value = stream_row(record)
-                streams[key] = _storage.pack_u64(position) + value
-        self.balance += sum(
-            [hash(key + _storage.pack_u64(position)) for position, keys in live.items() for key in keys]
-        )
+                streams[key] = packing.pack_u64(position) + value
+        self.balance += sum([hash(key + packing.pack_u64(position)) for position, keys in live.items() for key in keys])
         for (key, expected), content in zip(streams.items(), self.contents(list(streams)), strict=True):
             if content[:8] <= expected[:8]:  # otherwise a later page accounts for the row
                 self.balance += hash(key + expected)
@@ -175,7 +185,7 @@ class Verifier(ABC):
         kind = type(record)
         if kind is records.OperationRecord:
             if record.payload:
-                if _storage.digest(record.payload + record.metadata) != record.payload_hash:
+                if packing.digest(record.payload + record.metadata) != record.payload_hash:
                     return "its payload does not match its hash"
             elif not records.is_erased(record):
                 self._dropped[record.stream] = position

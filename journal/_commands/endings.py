@@ -12,9 +12,9 @@ from typing import Final
 import msgspec
 
 from journal._codec.keys import decode_key, encode_key
+from journal._format.packing import digest
 from journal._format.records import COMMAND_KEY_PART, ERASED, StepRecord
 from journal._format.tables import LOGGED_ENDINGS
-from journal._storage import digest
 from journal.errors import StoredKey
 
 _NAME_CHARS_MAX: Final = 64

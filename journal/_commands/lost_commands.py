@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from journal import _storage
 from journal._effects.after_restore import changes
 from journal._effects.steps import command_event_id
+from journal._format import tables
 from journal._format.records import OperationRecord, StepRecord
 from journal._log.new_operation import NewOperation
 from journal._log.streams import read_epochs
@@ -26,7 +27,7 @@ def check_repeat(
 
     A command that stores the logged events does no harm, even if it has another name, other arguments or another actor.
     """
-    secret = _storage.read_value(reader, _storage.LOG_SECRET_KEY, bytes) if holds.is_restoring(reader) else None
+    secret = _storage.read_value(reader, tables.LOG_SECRET_KEY, bytes) if holds.is_restoring(reader) else None
     if secret is None or changes.compare(reader, changes.digest_of(secret, step)) != "other":
         return
     epochs = read_epochs(reader, events)

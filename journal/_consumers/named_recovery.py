@@ -17,7 +17,7 @@ from journal._consumers.progress.shared_cursor import SharedCursor
 from journal._consumers.repairs import resolutions
 from journal._consumers.rounds import EffectRounds, Start
 from journal._format.records import ActionRow
-from journal._format.tables import CURSOR_ACTIONS
+from journal._format.tables import CURSOR_ACTIONS, CURSORS, EFFECTS, OPEN, PRUNED
 from journal._log import outbox
 from journal._log.hooks import Hooks
 from journal._log.reading import Scan
@@ -32,7 +32,7 @@ from recovery.source import WalkOptions
 
 _SLEEP_SECONDS_MIN: Final = 0.05
 """Each sleep uses up some of `max_sleep`, so that the call ends even if `retry_at` is always in the past."""
-_HISTORY_TABLES: Final = (_storage.CURSORS, CURSOR_ACTIONS, _storage.EFFECTS, _storage.OPEN, _storage.PRUNED)
+_HISTORY_TABLES: Final = (CURSORS, CURSOR_ACTIONS, EFFECTS, OPEN, PRUNED)
 
 
 def recover(

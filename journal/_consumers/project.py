@@ -16,6 +16,7 @@ from journal._consumers.control import Control
 from journal._consumers.loop import Consumer
 from journal._consumers.pages import Pager
 from journal._consumers.progress.failures import FatalError
+from journal._format import tables
 from journal._log import outbox
 from journal._log.hooks import Hooks
 from journal._log.streams import check_not_compacted, read_last_dropped
@@ -75,7 +76,7 @@ class Projection(Consumer):
                 return
 
     def _has_enqueued_events(self, store: _storage.Store) -> bool:
-        read_entries = partial(outbox.first_page, start=_storage.UNCHECKED)
+        read_entries = partial(outbox.first_page, start=tables.UNCHECKED)
         (entries,) = _storage.read_together(store.recent(), read_entries)
         return bool(entries)
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from journal import _storage as store
 from journal._effects import ledger
 from journal._effects.reading import read_effects, read_events, read_late_events
-from journal._format import records
+from journal._format import packing, records
 from journal._format.records import StoredEffectEvent
+from journal._format.tables import PENDING_OUTCOMES
 from journal._primitives.rows import all_rows
-from journal._storage import PENDING_OUTCOMES, Reader, Row
+from journal._storage import Reader, Row
 
 DUPLICATE: Final = (
     "has happened twice, or succeeded after it was recorded as failed; "
@@ -63,7 +63,7 @@ def has_late_success(reader: Reader, entry: StoredEffectEvent) -> bool:
 
 def read_pending(reader: Reader, encoded_key: bytes | None = None) -> list[Row[StoredEffectEvent]]:
     """Read the late outcomes that have not been dealt with: those of one effect, or all."""
-    prefix = PENDING_OUTCOMES if encoded_key is None else PENDING_OUTCOMES + store.digest(encoded_key)
+    prefix = PENDING_OUTCOMES if encoded_key is None else PENDING_OUTCOMES + packing.digest(encoded_key)
     return all_rows(reader, prefix)
 
 

@@ -21,15 +21,9 @@ from journal._format.records import (
     Phase,
     StoredEffectEvent,
 )
+from journal._format.tables import OPEN, shorten
 from journal._primitives.requests import CallbackError, CallbackExit, Lease, Log, Steps
-from journal._storage import (
-    OPEN,
-    Decision,
-    Reader,
-    Row,
-    Write,
-    shorten,
-)
+from journal._storage import Decision, Reader, Row, Write
 from journal._support.redaction import error_text
 from journal._support.times import to_due_datetime
 from journal.errors import (

@@ -8,6 +8,7 @@ from journal import _storage
 from journal._effects import tombstones
 from journal._effects.ledger import advance, is_handled, phase_of, read_state, row_keys
 from journal._effects.reading import read_events
+from journal._format import tables
 from journal._format.records import ACCEPTED, AT_MOST_ONCE, FAILED, LATE, PRECEDING, VIA_RUN, StoredEffectEvent
 from journal._primitives.requests import Context, Steps
 from journal.errors import EffectPrunedError
@@ -78,7 +79,7 @@ def _is_unreported(reader: _storage.Reader, state: _storage.Row[StoredEffectEven
     # Recording the withdrawal then would claim that this later attempt never ran.
     is_outcome = ending.via is VIA_RUN or (ending.phase is FAILED and intent in entries)
     is_recorded = any(entry == replace(ending, previous=entry.previous) for entry in entries)
-    return is_outcome and not is_recorded and not any(reader.get(_storage.index_keys(_as_late(ending))))
+    return is_outcome and not is_recorded and not any(reader.get(tables.index_keys(_as_late(ending))))
 
 
 def _as_late(ending: StoredEffectEvent) -> StoredEffectEvent:

@@ -27,8 +27,9 @@ from journal._effects.ledger import (
     record_of,
     row_keys,
 )
-from journal._format import records
+from journal._format import packing, records
 from journal._format.records import CLEARED, FAILED, UNCERTAIN, StoredEffectEvent
+from journal._format.tables import EFFECTS, LATE_OUTCOMES, NAME_BYTES_MAX, OPEN, PHASES, superseded
 from journal._primitives.rows import all_rows, get_all
 from journal._primitives.validation import check_limit
 from journal._storage import Reader, Row
@@ -37,11 +38,11 @@ from journal.values import EffectEvent, EffectPhase, EffectRecord
 
 # Read `OPEN` again at the end. Another process may retry a failed effect between the first two reads, which moves it
 # into `OPEN` after we have looked there. The effect would then be missing from the list.
-_UNFINISHED_TABLES: Final = (_storage.OPEN, phase_prefix(FAILED), _storage.OPEN)
+_UNFINISHED_TABLES: Final = (OPEN, phase_prefix(FAILED), OPEN)
 _TABLES_BY_PHASE: Final = {
-    None: (_storage.OPEN, _storage.EFFECTS, _storage.OPEN),
-    "intent": (_storage.OPEN,),
-    "accepted": (_storage.EFFECTS,),
+    None: (OPEN, EFFECTS, OPEN),
+    "intent": (OPEN,),
+    "accepted": (EFFECTS,),
     "uncertain": (phase_prefix(UNCERTAIN),),
     "failed": (phase_prefix(FAILED),),
 }
@@ -87,7 +88,7 @@ def read_late_events(
     reader: _storage.Reader, encoded_key: bytes | None = None
 ) -> list[_storage.Row[StoredEffectEvent]]:
     """Read the `late` records of one key, or of all keys."""
-    prefix = _storage.LATE_OUTCOMES if encoded_key is None else _storage.LATE_OUTCOMES + _storage.digest(encoded_key)
+    prefix = LATE_OUTCOMES if encoded_key is None else LATE_OUTCOMES + packing.digest(encoded_key)
     return all_rows(reader, prefix)
 
 
@@ -96,7 +97,7 @@ def read_events(
 ) -> list[_storage.Row[StoredEffectEvent]]:
     """Read an effect's records, from the given one back to the first."""
     rows, key = [state], state.record.key
-    while position := _storage.superseded(rows[-1].position, rows[-1].record):
+    while position := superseded(rows[-1].position, rows[-1].record):
         if not 0 < position < rows[-1].position:
             raise CorruptRecordError(rows[-1].position, "its link to the previous record is invalid", decode_key(key))
         (row,) = reader.read_log(position - 1, 1)
@@ -188,16 +189,16 @@ def effect_key_of(row: _storage.Row[StoredEffectEvent]) -> bytes:
     """Return the encoded key of a scanned effect. It is empty if it was lost to corruption."""
     if row.problem is None:
         return row.record.key
-    name = row.key[2 if row.key.startswith(_storage.PHASES) else 1 :]
-    return name if row.position and len(name) <= _storage.NAME_BYTES_MAX else b""
+    name = row.key[2 if row.key.startswith(PHASES) else 1 :]
+    return name if row.position and len(name) <= NAME_BYTES_MAX else b""
 
 
 def _scan_effects(
     reader: _storage.Reader, tables: Sequence[bytes], prefix: bytes, after: bytes
 ) -> Iterator[list[_storage.Row[StoredEffectEvent]]]:
     """Merge the rows of `tables` into pages in key order. A row whose key was lost to corruption is never filtered."""
-    start = max(prefix, after)[: _storage.NAME_BYTES_MAX]
-    end = _storage.prefix_end(prefix[: _storage.NAME_BYTES_MAX]) if prefix else b"\xff" * (_storage.NAME_BYTES_MAX + 1)
+    start = max(prefix, after)[:NAME_BYTES_MAX]
+    end = _storage.prefix_end(prefix[:NAME_BYTES_MAX]) if prefix else b"\xff" * (NAME_BYTES_MAX + 1)
     rows: dict[bytes, _storage.Row[StoredEffectEvent]] = {}
     while start < end:
         stop = end
@@ -207,7 +208,7 @@ def _scan_effects(
                 rows.update({row.key[len(table) :]: row for row in page if row.position})
                 stop = min(stop, page[-1].key[len(table) :] + b"\x00")
         # Shortened keys with a common start are not in order, so they are held back until all of them were read.
-        complete = end if stop == end else stop[: _storage.NAME_BYTES_MAX]
+        complete = end if stop == end else stop[:NAME_BYTES_MAX]
         ready = sorted([(effect_key_of(row), row) for name, row in rows.items() if name < complete], key=itemgetter(0))
         yield [row for key, row in ready if not key or (key > after and has_prefix(key, prefix))]
         rows = {name: row for name, row in rows.items() if complete <= name < stop}

@@ -11,10 +11,12 @@ import msgspec
 from journal._codec.errors import ValueRejectedError
 from journal._codec.keys import encode_key
 from journal._effects.calls import load_result
+from journal._format.packing import digest
 from journal._format.records import StepRecord
+from journal._format.tables import PRUNED, STEPS, shorten
 from journal._primitives.requests import Acquire, CallbackError, Context, Read, Run, Steps
 from journal._primitives.validation import check_function, describe_mistake
-from journal._storage import PRUNED, STEPS, Conflict, Row, Write, digest, shorten
+from journal._storage import Conflict, Row, Write
 from journal._support.sizes import VALUE_BYTES_MAX
 from journal.errors import CorruptRecordError, EffectPrunedError, Key
 

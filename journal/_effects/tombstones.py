@@ -11,7 +11,8 @@ from journal._format.records import (
     PrunedRecord,
     StoredEffectEvent,
 )
-from journal._storage import Row, Write, index_keys
+from journal._format.tables import index_keys
+from journal._storage import Row, Write
 
 
 def accepted_event(tombstone: PrunedRecord, encoded_key: bytes) -> StoredEffectEvent:

@@ -10,23 +10,13 @@ import msgspec
 from msgspec.structs import replace
 
 from journal._format.records import OperationRecord, ReplicaRecord
+from journal._format.tables import STREAMS, replica_key
 from journal._log.hooks import Hooks, StreamState, as_hook
 from journal._log.new_operation import Appended, NewOperation
 from journal._log.snapshots import StaleStateError, StateLoader, catch_up_all
 from journal._log.streams import Epoch, sequence_of
 from journal._primitives.requests import Steps
-from journal._storage import (
-    STREAMS,
-    Conflict,
-    Decision,
-    DecisionCache,
-    Reader,
-    Receipt,
-    Row,
-    Write,
-    replica_key,
-    sequence_guard,
-)
+from journal._storage import Conflict, Decision, DecisionCache, Reader, Receipt, Row, Write, sequence_guard
 from journal.errors import InvalidOperationError, OperationRefusedError, Refused, SequenceConflictError
 
 _SEQUENCE_MAX: Final = 2**62

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from journal import _storage
 from journal._codec.keys import check_name
+from journal._format import packing, tables
 from journal._format.records import CursorRow
 from journal._log.streams import check_cursor, check_not_compacted, cursor_reads
 from journal._primitives.requests import Context, Log, Read, Steps
@@ -64,7 +65,7 @@ def save_cursor(ctx: Context, name: str, cursor: int, stream: str | None) -> Ste
         # An existing cursor may have to advance before a full journal can be compacted.
         space_class = _storage.SpaceClass.CLEANUP if stored else _storage.SpaceClass.NEW_WORK
         saved = _replacement(reader, name, old, row) if old else row
-        return _storage.Write(rows=[(key, _storage.encode(saved))], space_class=space_class, restored_at=restored_at)
+        return _storage.Write(rows=[(key, packing.encode(saved))], space_class=space_class, restored_at=restored_at)
 
     result = None
     # The write conflicts only if the server has failed over since `check`. The new server may have lost the
@@ -151,10 +152,10 @@ def read_row(reader: _storage.Reader, name: str) -> CursorRow | None:
 
 def cursor_key(name: str) -> bytes:
     """Validate a cursor's name and return the key of its row."""
-    return _storage.CURSORS + check_name(name, "cursor name", STREAM_BYTES_MAX).encode()
+    return tables.CURSORS + check_name(name, "cursor name", STREAM_BYTES_MAX).encode()
 
 
 def read_cursors(reader: _storage.Reader) -> list[SavedCursor]:
     """Read all saved cursors, sorted by name."""
-    rows = [(row.key[1:], _storage.decode_row(row, CursorRow)) for row in _storage.scan_all(reader, _storage.CURSORS)]
+    rows = [(row.key[1:], _storage.decode_row(row, CursorRow)) for row in _storage.scan_all(reader, tables.CURSORS)]
     return [SavedCursor(name.decode(), Cursor(row.cursor), row.stream, row.kind) for name, row in rows]

@@ -20,6 +20,7 @@ from journal._codec.errors import ValueRejectedError
 from journal._codec.keys import check_name
 from journal._codec.names import CLASS_FIELD, CLASS_FIELD_JSON
 from journal._codec.payloads import decode_json
+from journal._format import tables
 from journal._format.records import OutboxRow
 from journal._log.metadata import check_encoded
 from journal._log.schemas import Schema
@@ -47,7 +48,7 @@ def entry_of(row: _storage.Row[None]) -> OutboxRow:
         _check_names(entry)
         check_time(entry.at, "at")
         _check_content(entry)
-        _check_reason(entry, is_refused=row.key.startswith(_storage.REFUSED))
+        _check_reason(entry, is_refused=row.key.startswith(tables.REFUSED))
     except (ValueError, ValueRejectedError) as error:
         return _as_malformed(entry, str(error))
     # A local journal does not read back the spaces around a payload, so its digest would not match.

@@ -15,6 +15,7 @@ from operator import attrgetter, methodcaller
 from typing import Final
 
 from journal import _storage
+from journal._format import tables
 from journal._format.records import PrunedRecord, is_erased
 from journal._log import streams as log_streams
 from journal._log.restores import check_not_lost
@@ -35,7 +36,7 @@ def head(reader: _storage.Reader) -> Cursor:
 
 def streams(reader: _storage.Reader) -> list[str]:
     """Return the sorted names of the streams."""
-    return [_stream_name(reader, row) for row in _storage.scan_all(reader, _storage.STREAMS)]
+    return [_stream_name(reader, row) for row in _storage.scan_all(reader, tables.STREAMS)]
 
 
 def _stream_name(reader: _storage.Reader, row: _storage.Row[None]) -> str:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from journal._format.packing import pack_u64
 from journal._format.records import GAP_END_MIN, GapRecord, RestoredRow
+from journal._format.tables import GAPS
 from journal._primitives.requests import Context, Read, Steps
-from journal._storage import GAPS, Reader, pack_u64, prefix_end, read_restored, scan_valid
+from journal._storage import Reader, prefix_end, read_restored, scan_valid
 from journal.errors import InvalidCursorError
 
 

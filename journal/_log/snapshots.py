@@ -15,8 +15,9 @@ from msgspec.structs import replace
 
 from journal._codec.errors import TypeMismatchError
 from journal._codec.payloads import decode_json
-from journal._format.packing import DIGEST_BYTES
+from journal._format.packing import DIGEST_BYTES, encode
 from journal._format.records import OperationRecord, SnapshotRow
+from journal._format.tables import SNAPSHOTS
 from journal._log.folding import Folder, StateReplay
 from journal._log.hooks import Hooks, StreamState, run_hooks
 from journal._log.schemas import decode_envelope
@@ -24,16 +25,7 @@ from journal._log.streams import FIRST_EPOCH, Epoch, read_epoch, read_stream
 from journal._primitives.requests import Read, Steps
 from journal._primitives.rows import pages
 from journal._primitives.validation import check_stream
-from journal._storage import (
-    AFTER_SNAPSHOT,
-    PAGE_RECORDS,
-    SNAPSHOTS,
-    BatchReader,
-    OperationPage,
-    Reader,
-    decode_row,
-    encode,
-)
+from journal._storage import AFTER_SNAPSHOT, PAGE_RECORDS, BatchReader, OperationPage, Reader, decode_row
 from journal._support.marks import UNREADABLE_EVENT, has_mark
 from journal.errors import CorruptRecordError, InvalidOperationError, StateErasedError
 from journal.values import Committed, Cursor, Finding, Loaded

@@ -8,22 +8,12 @@ from typing import Final
 
 import msgspec
 
+from journal._format.packing import pack_u64
 from journal._format.records import EpochRecord, ResetRecord
-from journal._format.tables import BY_FLOOR, BY_LAST_DROPPED, floor_keys
+from journal._format.tables import BY_FLOOR, BY_LAST_DROPPED, EPOCHS, STREAMS, floor_keys
 from journal._log.restores import check_not_lost
 from journal._primitives.validation import check_int
-from journal._storage import (
-    EPOCHS,
-    STREAMS,
-    Reader,
-    Row,
-    checked,
-    in_key_order,
-    pack_u64,
-    prefix_end,
-    read_ahead,
-    scan_range,
-)
+from journal._storage import Reader, Row, checked, in_key_order, prefix_end, read_ahead, scan_range
 from journal._support.sizes import STREAM_BYTES_MAX
 from journal.errors import CompactedCursorError, InvalidCursorError
 

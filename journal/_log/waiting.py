@@ -6,6 +6,7 @@ from functools import partial
 from typing import Final
 
 from journal import _storage
+from journal._format import tables
 from journal._format.records import GAP_END_MIN
 from journal._log import outbox, streams as log_streams
 from journal._log.hooks import Hooks
@@ -49,7 +50,7 @@ def wait_or_drain(ctx: Context, hooks: Hooks, watch: Watch) -> Steps[None]:
 
 def stream_key(stream: str | None) -> bytes:
     """Return the key of a `Watch` for the events of one stream, or of all streams."""
-    return ANY_EVENT if stream is None else _storage.STREAMS + stream.encode()
+    return ANY_EVENT if stream is None else tables.STREAMS + stream.encode()
 
 
 def next_operations(ctx: Context, hooks: Hooks, stream: str | None, after: int, pace: Pace) -> Steps[list[Committed]]:

@@ -8,21 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
+from journal._format.packing import digest, encode
 from journal._format.records import HoldSubject, OperationRecord
-from journal._format.tables import EARLY_COMMANDS, HOLDS, LOST_IDS
+from journal._format.tables import EARLY_COMMANDS, HOLDS, LOST_IDS, STREAMS
 from journal._primitives.requests import Context
-from journal._storage import (
-    STREAMS,
-    Reader,
-    decode_row,
-    digest,
-    encode,
-    prefix_end,
-    read_restored,
-    read_together,
-    read_value,
-    scan_all,
-)
+from journal._storage import Reader, decode_row, prefix_end, read_restored, read_together, read_value, scan_all
 from journal._support.marks import HELD_BY_RESTORE, add_mark
 from journal.errors import JournalBusyError
 

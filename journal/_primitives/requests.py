@@ -22,7 +22,8 @@ import msgspec
 
 from journal._codec.payloads import Codec
 from journal._format.records import CursorRow, Guarantee, StoredEffectEvent
-from journal._storage import UNCHECKED, Decision, Store
+from journal._format.tables import UNCHECKED
+from journal._storage import Decision, Store
 from journal._support.generics import Answered, T
 from journal._support.tracing import Tracing
 from journal.errors import (

@@ -8,7 +8,8 @@ from itertools import chain, starmap
 from typing import Final, NamedTuple
 
 from journal._audit.log_reader import Line, shows_info_level
-from journal._storage import GAPS, Store, checked, scan_all
+from journal._format.tables import GAPS
+from journal._storage import Store, checked, scan_all
 from journal._support.imports import import_late
 
 _JUMP_MIN: Final = 10**8

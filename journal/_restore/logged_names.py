@@ -13,6 +13,7 @@ from typing import Any, Final
 from journal import _storage
 from journal._audit.log_reader import Line
 from journal._effects.after_restore import changes
+from journal._format import tables
 from journal._log.streams import read_epochs
 from journal._restore.log_coverage import LostPositions
 
@@ -30,7 +31,7 @@ def check_names(store: _storage.Store, database: Any, lines: Iterable[Line]) -> 
 
     `database` is a temporary SQLite database, which bounds the memory.
     """
-    (secret_row,) = store.get([_storage.LOG_SECRET_KEY])
+    (secret_row,) = store.get([tables.LOG_SECRET_KEY])
     if secret_row is None:
         yield from lines
         return

@@ -17,10 +17,12 @@ import msgspec
 from journal import _storage as store
 from journal._codec.payloads import decode_json
 from journal._format import records
+from journal._format.packing import pack_u64
 from journal._format.records import CONTENT_FIELDS, ERASED_PREFIX, LogRecord, OperationRecord, PrunedRecord
+from journal._format.tables import index_keys, superseded
 from journal._log.reading import records_at
 from journal._primitives.requests import Context
-from journal._storage import Decision, KeyRange, Reader, Row, SpaceClass, Write, index_keys, pack_u64
+from journal._storage import Decision, KeyRange, Reader, Row, SpaceClass, Write
 
 ROWS_PER_PREFIX_MAX: Final = 512
 """The rows that are read under one prefix."""
@@ -105,7 +107,7 @@ class Deletion:
             self.guards[row.key] = row.position
             self._rows.update(dict.fromkeys(index_keys(row.record)))
             self.prune(row.position)
-            self._superseded.add(store.superseded(row.position, row.record))
+            self._superseded.add(superseded(row.position, row.record))
 
     def prune(self, position: int) -> None:
         """Delete a record that has no index rows, and no earlier version that stays."""
@@ -122,7 +124,7 @@ class Deletion:
             earlier = self.read_log(positions)
             for position in earlier:
                 self.prune(position)
-            positions = {store.superseded(position, record) for position, record in earlier.items()}
+            positions = {superseded(position, record) for position, record in earlier.items()}
         if not self._rows and not self.rewrites:
             return None
         write = Write(

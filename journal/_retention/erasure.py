@@ -30,6 +30,7 @@ from journal._format.records import (
     StoredEffectEvent,
     is_erased,
 )
+from journal._format.tables import EPOCHS, OPEN, OUTBOX, REFUSED, SNAPSHOTS, UNCHECKED, UNRESOLVED
 from journal._log.cursors import read_cursors
 from journal._log.outbox_entries import entry_of
 from journal._log.reading import envelopes
@@ -38,22 +39,7 @@ from journal._primitives.requests import Context, Read, Steps
 from journal._primitives.validation import check_stream
 from journal._retention import dependents, history
 from journal._retention.deletion import erased_operation
-from journal._storage import (
-    EPOCHS,
-    OPEN,
-    OUTBOX,
-    REFUSED,
-    SNAPSHOTS,
-    UNCHECKED,
-    UNRESOLVED,
-    Conflict,
-    Decision,
-    Reader,
-    Row,
-    Write,
-    checked,
-    scan_all,
-)
+from journal._storage import Conflict, Decision, Reader, Row, Write, checked, scan_all
 from journal._timers import rows as timer_rows
 from journal.errors import EffectConflictError, InvalidCompactionError
 

@@ -5,21 +5,11 @@ from __future__ import annotations
 from journal._codec.keys import decode_key, encode_prefix, has_prefix
 from journal._effects import reading as effect_reading
 from journal._effects.ledger import read_effect
+from journal._format.packing import digest
 from journal._format.records import PrunedRecord
+from journal._format.tables import EFFECTS, OPEN, STEPS, identity_key, shorten, superseded
 from journal._log.reading import records_at
-from journal._storage import (
-    EFFECTS,
-    OPEN,
-    STEPS,
-    Reader,
-    Row,
-    checked,
-    digest,
-    identity_key,
-    scan_all,
-    shorten,
-    superseded,
-)
+from journal._storage import Reader, Row, checked, scan_all
 
 
 def linked_outcomes(reader: Reader, stream: str) -> dict[int, list[tuple[str, bytes]]]:

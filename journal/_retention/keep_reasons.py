@@ -17,7 +17,7 @@ from journal._consumers.repairs.cursor_actions import read_actions, read_passed
 from journal._effects import ledger
 from journal._format import records
 from journal._format.records import OperationRecord, StoredEffectEvent
-from journal._format.tables import HOLDS
+from journal._format.tables import CURSOR_ACTIONS, HOLDS, OPEN, SNAPSHOTS, UNRESOLVED
 from journal._log.cursors import READ_MODEL_KINDS, read_cursors
 from journal._log.hooks import Hooks
 from journal._log.metadata import IMPORTED, decode_metadata
@@ -28,7 +28,7 @@ from journal._log.tags.needs import read_needs
 from journal._primitives.requests import Context
 from journal._retention import dependents
 from journal._retention.pruning import handled_by_each_cursor
-from journal._storage import SNAPSHOTS, Reader, Row
+from journal._storage import Reader, Row
 
 _UNREAD: Final = "saved cursor {} has an unread or parked event; see `journal status`"
 
@@ -75,7 +75,7 @@ class KeepReasons:
         self._head = reader.head()
         self._cursors = read_cursors(reader)
         self.tags = read_needs(reader, hooks)
-        actions = list(store.scan_all(reader, store.CURSOR_ACTIONS))
+        actions = list(store.scan_all(reader, CURSOR_ACTIONS))
         self.action_keys = [row.key for row in actions]
 
         self.named_streams = {store.decode_row(row, records.ActionRow).stream for row in actions}
@@ -137,7 +137,7 @@ class KeepReasons:
             return False
         # Leave out permanent failures, because each batch would have to read them all. If an operator
         # resends one of a consumer's, that adds an action, which the commit notices.
-        unsettled = chain(store.scan_all(reader, store.OPEN), store.scan_all(reader, store.UNRESOLVED))
+        unsettled = chain(store.scan_all(reader, OPEN), store.scan_all(reader, UNRESOLVED))
         changed = (row for row in unsettled if row.position > self._head)
         return not any(0 < row.record.event_position <= through for row in store.checked(changed))
 

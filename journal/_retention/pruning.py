@@ -11,6 +11,7 @@ from journal._consumers.progress import lag
 from journal._consumers.repairs import cursor_actions
 from journal._effects import reading as effect_reading
 from journal._effects.duplicates import duplicated_keys
+from journal._format import packing, tables
 from journal._format.records import ACCEPTED, CLEARED, PrunedRecord, StepRecord, StoredEffectEvent
 from journal._log.cursors import SavedCursor, read_cursors
 from journal._primitives import requests
@@ -35,7 +36,7 @@ def prune_effects(ctx: requests.Context, older_than: Any, keep: Any) -> requests
     yield _storage.Write(space_class=_storage.SpaceClass.CLEANUP)  # a read-only handle raises before `keep` is called
     handled, slowest = yield from requests.Read(slowest_cursor, is_long=True)
     count = needed = 0
-    for table in (_storage.EFFECTS, _storage.STEPS):
+    for table in (tables.EFFECTS, tables.STEPS):
         start = table
         while rows := (yield from requests.Read(partial(_read_page, table, start), is_long=True)):
             start = rows[-1].key + b"\x00"
@@ -138,16 +139,16 @@ def _decide_prune(
             late = [effect_row for effect_row in late_events if effect_row.record.key == state.record.key]
             effect_rows = [*effect_reading.read_events(reader, state)]
             effect_rows += [version for effect_row in late for version in read_versions(reader, effect_row)]
-            rows += [(key, None) for effect_row in late for key in _storage.index_keys(effect_row.record)]
+            rows += [(key, None) for effect_row in late for key in tables.index_keys(effect_row.record)]
         rewrites |= {effect_row.position: PrunedRecord(effect_row.position, at) for effect_row in effect_rows}
         has_succeeded = isinstance(state.record, StepRecord) or state.record.phase is ACCEPTED
         if has_succeeded:  # Keep a digest of its key, so that it does not run again.
             guarantee = getattr(state.record, "guarantee", None)
             attempts = getattr(state.record, "attempts", 0)
             rewrites[state.position] = PrunedRecord(
-                first=state.position, at=at, key=_storage.digest(state.key), guarantee=guarantee, attempts=attempts
+                first=state.position, at=at, key=packing.digest(state.key), guarantee=guarantee, attempts=attempts
             )
-        rows += [(key, None) for key in _storage.index_keys(state.record)]
+        rows += [(key, None) for key in tables.index_keys(state.record)]
     return _storage.Write(
         guards={}, records=(), rows=rows, space_class=space_class, rewrites=sorted(rewrites.items()), answer=examined
     )

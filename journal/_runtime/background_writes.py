@@ -13,7 +13,7 @@ from journal import _storage
 from journal._audit.log_writer import EventLog
 from journal._effects import late_records
 from journal._effects.ledger import follow
-from journal._format import records
+from journal._format import records, tables
 from journal._primitives.requests import Context
 from journal._runtime.group_commit import GroupCommit
 from journal._runtime.singleflight import SingleFlight
@@ -69,11 +69,11 @@ class BackgroundWrites:
         for decision in self.repairs:
             self._ctx.postpone(decision)
         try:
-            for row in _storage.scan_all(self._store, _storage.OPEN):
+            for row in _storage.scan_all(self._store, tables.OPEN):
                 is_own = (
                     row.problem is None and row.record.phase is records.INTENT and row.record.owner == self._store.owner
                 )
-                if is_own and _storage.EFFECTS + _storage.shorten(row.record.key) not in self._in_flight.calls:
+                if is_own and tables.EFFECTS + tables.shorten(row.record.key) not in self._in_flight.calls:
                     release = follow(row, records.RELEASED, self._ctx.now(), reason="outcome-unrecorded")
                     late_records.postpone(self._ctx, row.record, release)
         except JournalError:

@@ -16,10 +16,11 @@ from msgspec.structs import replace
 
 from journal._codec.keys import check_name, encode_key
 from journal._format.records import RestoredRow, StepRecord, TimerRow
+from journal._format.tables import STEPS
 from journal._log.hooks import Hooks
 from journal._primitives.requests import Context, Steps
 from journal._primitives.validation import check_stream
-from journal._storage import STEPS, Conflict, Decision, Reader, Write, read_restored
+from journal._storage import Conflict, Decision, Reader, Write, read_restored
 from journal._support.imports import import_late
 from journal._support.sizes import SECOND_NS
 from journal._support.times import UNIX_EPOCH, to_datetime, to_nanoseconds

@@ -13,6 +13,7 @@ from functools import partial
 import msgspec
 
 from journal import _storage
+from journal._format import packing
 from journal._format.records import TimerHooksRow, TimerRow
 from journal._format.tables import TIMER_HOOKS
 from journal._log import outbox
@@ -128,7 +129,7 @@ def _with_hooks(recorded: TimerHooksRow, hooks: Hooks) -> TimerHooksRow:
 
 
 def _storing(row: TimerHooksRow) -> Write:
-    return Write(rows=[(TIMER_HOOKS, _storage.encode(row))], space_class=SpaceClass.CLEANUP)
+    return Write(rows=[(TIMER_HOOKS, packing.encode(row))], space_class=SpaceClass.CLEANUP)
 
 
 def drain(ctx: Context, hooks: Hooks, *, replace_checks: bool) -> Steps[int]:

@@ -8,7 +8,7 @@ import pytest
 
 import journal
 from journal._codec.keys import encode_key
-from journal._storage import EFFECTS
+from journal._format.tables import EFFECTS
 from tests.support.cli import run, run_json
 from tests.support.lmdb_files import flip, read_rows
 from tests.support.stubs import Stub

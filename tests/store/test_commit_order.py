@@ -13,8 +13,9 @@ import journal
 from journal import Journal
 from journal._codec.keys import encode_key
 from journal._format.records import StepRecord
+from journal._format.tables import STEPS
 from journal._runtime.group_commit import GroupCommit, LoopCommits, _Waiter
-from journal._storage import STEPS, Decision, Pending, Reader, Receipt, Write
+from journal._storage import Decision, Pending, Reader, Receipt, Write
 
 KINDS = ["write", "decision"]
 

@@ -12,6 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 import journal
+from journal._format.packing import digest, encode, pack_u64
 from journal._format.records import (
     ACCEPTED,
     AT_MOST_ONCE,
@@ -26,15 +27,10 @@ from journal._format.records import (
     StepRecord,
     StoredEffectEvent,
 )
+from journal._format.tables import CURSORS, EFFECTS, OPEN, PRUNED, STEPS, STREAMS, identity_key, index_keys
 from journal._storage import (
-    CURSORS,
-    EFFECTS,
     EMPTY_STREAM,
-    OPEN,
     PAGE_BYTES_MAX,
-    PRUNED,
-    STEPS,
-    STREAMS,
     Conflict,
     Decision,
     Pending,
@@ -43,11 +39,6 @@ from journal._storage import (
     Row,
     Store,
     Write,
-    digest,
-    encode,
-    identity_key,
-    index_keys,
-    pack_u64,
     prefix_end,
     read_together,
     scan_all,

@@ -14,10 +14,11 @@ import msgspec
 import pytest
 
 import journal
+from journal._format.packing import digest
 from journal._format.records import CompactionRecord, SubmissionRecord
+from journal._format.tables import CURSORS, META, RESTORED_KEY
 from journal._log.tag_declarations import DeclaredTag
 from journal._runtime.paths import is_postgres_url
-from journal._storage import CURSORS, META, RESTORED_KEY, digest
 from journal.errors import IdentityConflictError, UnsupportedFormatError
 from tests.support import cli, models, rows
 from tests.support.golden import DATA

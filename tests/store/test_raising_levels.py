@@ -11,9 +11,9 @@ import journal
 from journal._backends.lmdb.headroom import Headroom
 from journal._backends.lmdb.store import LmdbStore
 from journal._format.records import LEVEL
+from journal._format.tables import MIRROR_KEY
 from journal._runtime.locations import init, migrate, move
 from journal._runtime.paths import import_postgres, is_postgres_url
-from journal._storage import MIRROR_KEY
 from journal.errors import CorruptRecordError, JournalBusyError, JournalFullError, UnsupportedFormatError
 from tests.support.cli import run
 from tests.support.interpreter import Interpreter, InterpreterError

@@ -11,21 +11,10 @@ import journal
 from journal import Journal
 from journal._codec.keys import encode_key
 from journal._codec.payloads import decode_json
+from journal._format.packing import digest, pack_u64
 from journal._format.records import OperationRecord, PrunedRecord, StepRecord
-from journal._format.tables import tag_value_key
-from journal._storage import (
-    PAGE_BYTES_MAX,
-    STREAMS,
-    Conflict,
-    Decision,
-    OperationPage,
-    Pending,
-    Reader,
-    Receipt,
-    Write,
-    digest,
-    pack_u64,
-)
+from journal._format.tables import STREAMS, tag_value_key
+from journal._storage import PAGE_BYTES_MAX, Conflict, Decision, OperationPage, Pending, Reader, Receipt, Write
 from tests.support.threads import TIMEOUT_SECONDS
 
 RED, BLUE = tag_value_key("colour", "red"), tag_value_key("colour", "blue")

@@ -13,7 +13,8 @@ import lmdb
 from journal._backends.lmdb.store import LmdbStore
 from journal._codec.keys import encode_key
 from journal._format.records import StepRecord
-from journal._storage import STEPS, Decision, Pending, SpaceClass, Write
+from journal._format.tables import STEPS
+from journal._storage import Decision, Pending, SpaceClass, Write
 from tests.support.threads import TIMEOUT_SECONDS
 
 OpenStore = Callable[..., LmdbStore]

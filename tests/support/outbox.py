@@ -5,7 +5,8 @@ from typing import Any
 
 import msgspec
 
-from journal._storage import OUTBOX, pack_u64
+from journal._format.packing import pack_u64
+from journal._format.tables import OUTBOX
 
 _DEFAULTS = {
     "stream": "work",

@@ -23,6 +23,7 @@ from journal._backends.lmdb.format import decode_header
 from journal._backends.lmdb.mirror import restore as mirror_restore, setting as mirror_setting
 from journal._backends.lmdb.reader import Snapshot
 from journal._backends.transfer import check_complete
+from journal._format import packing, tables
 from journal._format.records import MoveRow, RestoredRow
 from journal._support import files, locks, system
 from journal.errors import CorruptRecordError, JournalBusyError
@@ -95,7 +96,7 @@ def _write(source: str, path: str, fill: Callable[[BinaryIO], None], finish: Cal
     with open_private(path) as copy:
         decode_header(source, copy.run(Snapshot.header))  # Raises an error for another format.
         copy.run(upgrade.check_jobs, source)
-        check_complete(source, copy.run(_storage.read_value, _storage.MOVE_KEY, MoveRow))
+        check_complete(source, copy.run(_storage.read_value, tables.MOVE_KEY, MoveRow))
         verify.require_valid(copy.run)
         copy.run(finish, write=True)
         head = copy.run(Snapshot.head)
@@ -111,7 +112,7 @@ def require_valid_pages(path: str) -> None:
 
 def mark_copy(snapshot: Snapshot, at: int) -> None:
     """Act like `mark_restored` for a journal at a new location."""
-    snapshot.delete(_storage.MOVE_KEY)
+    snapshot.delete(tables.MOVE_KEY)
     mark_restored(snapshot, at)
 
 
@@ -121,8 +122,8 @@ def mark_restored(snapshot: Snapshot, at: int) -> None:
     mirror_setting.forget(snapshot)
     head = snapshot.head()
     snapshot.put(
-        _storage.RESTORED_KEY,
-        _storage.pack_u64(head) + _storage.encode(RestoredRow(os.urandom(16).hex(), head, at)),
+        tables.RESTORED_KEY,
+        packing.pack_u64(head) + packing.encode(RestoredRow(os.urandom(16).hex(), head, at)),
     )
 
 

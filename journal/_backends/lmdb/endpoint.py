@@ -28,6 +28,7 @@ from journal._backends.lmdb.mirror.control import MirrorControl
 from journal._backends.lmdb.reader import Snapshot
 from journal._backends.lmdb.store import LmdbStore, create_journal, first_rows
 from journal._backends.verify import LogItem
+from journal._format import packing, tables
 from journal._format.records import LEVEL, Header, MoveRow, OperationRecord
 from journal._support import system
 from journal._support.sizes import MAP_BYTES_DEFAULT, WAIT_TIMEOUT_SECONDS
@@ -54,7 +55,7 @@ class LmdbEndpoint:
     def read_mark(self) -> MoveRow | None:
         if not paths.has_journal(self.location):
             return None
-        return _storage.read_value(self._store, _storage.MOVE_KEY, MoveRow)
+        return _storage.read_value(self._store, tables.MOVE_KEY, MoveRow)
 
     def read(self) -> contextlib.AbstractContextManager[transfer.CopySource]:
         return contextlib.nullcontext(self._store)
@@ -200,7 +201,7 @@ class _LmdbTarget:
 
     def put_rows(self, rows: list[_storage.Row]) -> None:
         items = [
-            (row.key, lmdb_format.with_checksum(row.key, _storage.pack_u64(row.position) + row.value)) for row in rows
+            (row.key, lmdb_format.with_checksum(row.key, packing.pack_u64(row.position) + row.value)) for row in rows
         ]
         self._write(Snapshot.put_rows, items)
 
@@ -208,11 +209,11 @@ class _LmdbTarget:
         self._write(partial(levels.save, level=LEVEL, has_mirror=False))
 
     def put_mark(self, mark: MoveRow) -> None:
-        self.put_rows([_storage.Row(_storage.MOVE_KEY, 0, value=_storage.encode(mark))])
+        self.put_rows([_storage.Row(tables.MOVE_KEY, 0, value=packing.encode(mark))])
         self._flush()
 
     def delete_mark(self) -> None:
-        self._write(Snapshot.delete, _storage.MOVE_KEY)
+        self._write(Snapshot.delete, tables.MOVE_KEY)
         self._flush()
 
     def mark_restored(self, at: int) -> None:

@@ -20,13 +20,15 @@ import msgspec
 
 from journal import _storage
 from journal._backends.lmdb import format as lmdb_format
+from journal._format import packing
 from journal._format.records import OperationRecord, PrunedRecord, first_position, unreadable_positions
+from journal._format.tables import INDEX_TABLES, STREAMS, index_keys
 from journal.errors import CorruptRecordError
 
 SCAN_ROWS: Final = 4_096
 """Rows that one transaction examines in a long scan. An old snapshot keeps freed pages from being reused."""
 
-_RECORD_TABLES: Final = frozenset(table[0] for table in _storage.INDEX_TABLES if table != _storage.STREAMS)
+_RECORD_TABLES: Final = frozenset(table[0] for table in INDEX_TABLES if table != STREAMS)
 
 _OUT_OF_ORDER: Final = "the rows of the data file are out of order"
 
@@ -152,7 +154,7 @@ class Snapshot(msgspec.Struct):
     def last_operation(self, stream: str, through: int, skip: int = 0) -> int:
         """Return the position of the stream's last event at or before `through`, or 0. Ignore the last `skip`."""
         prefix = lmdb_format.range_prefix(stream)
-        start = prefix + _storage.pack_u64(min(through, lmdb_format.POSITION_MAX))
+        start = prefix + packing.pack_u64(min(through, lmdb_format.POSITION_MAX))
         for key, first in self.rows(start, _storage.prefix_end(prefix), 1) + self._last_rows(prefix, start, skip + 1):
             if not first:
                 raise _corrupt_row(prefix, stream)
@@ -284,7 +286,7 @@ class Snapshot(msgspec.Struct):
             record = lmdb_format.decode_value(data)
             if isinstance(record, str):
                 rows.append(_storage.Row(key, position, problem=record))
-            elif getattr(record, "key", None) == key[1:] or key in _storage.index_keys(record):  # The first is cheaper.
+            elif getattr(record, "key", None) == key[1:] or key in index_keys(record):  # The first is cheaper.
                 rows.append(_storage.Row(key, position, record))
             else:
                 rows.append(_storage.Row(key, position, problem="it does not match the index row that points to it"))
@@ -448,7 +450,7 @@ class Snapshot(msgspec.Struct):
         size = 0
         # A range can hold many events, so only a few ranges are fetched at first.
         while ranges := self.rows(
-            prefix + _storage.pack_u64(after + 1), _storage.prefix_end(prefix), min(limit, 8 + len(operations))
+            prefix + packing.pack_u64(after + 1), _storage.prefix_end(prefix), min(limit, 8 + len(operations))
         ):
             for key, first in ranges:
                 positions = range(
@@ -461,7 +463,7 @@ class Snapshot(msgspec.Struct):
                 for position in positions:
                     if size >= _storage.PAGE_BYTES_MAX or len(operations) >= limit:
                         return _storage.OperationPage(operations, after, False)
-                    place = _storage.pack_u64(lmdb_format.LOG_BASE + position)
+                    place = packing.pack_u64(lmdb_format.LOG_BASE + position)
                     value = get(place, b"")
                     if crc32(value, crc32(place)) != lmdb_format.VALID:  # as in `_read_all`
                         value = self.log_value(position)

@@ -15,9 +15,10 @@ from journal import _storage
 from journal._backends.lmdb import format as lmdb_format, levels, locking, paths, ranges, verify
 from journal._backends.lmdb.environment import Environment, open_private
 from journal._backends.lmdb.reader import Item, Snapshot
+from journal._format import packing
 from journal._format.chain import first_link
 from journal._format.records import OperationRecord, RestoredRow
-from journal._format.tables import TAGS, index_changes
+from journal._format.tables import DATA_TABLES, META, RESTORED_KEY, TAGS, index_changes
 from journal._support import files, system
 from journal.errors import CorruptRecordError
 
@@ -61,7 +62,7 @@ def append_rows(snapshot: Snapshot, rows: list[Item]) -> None:
 def copy_rows(old: Environment, new: Environment) -> None:
     """Copy all rows. LMDB's compacting copy would keep the unused space within each page."""
     missing = old.run(lambda snapshot: snapshot.txn.stat()["entries"])
-    for rows in verify.row_pages(old.run, _storage.META, lmdb_format.LOG_END):
+    for rows in verify.row_pages(old.run, META, lmdb_format.LOG_END):
         if not all(value for _, value in rows):
             verify.require_valid(old.run)  # raises with the position
             raise CorruptRecordError(None, lmdb_format.BAD_CHECKSUM)
@@ -76,17 +77,17 @@ def rebuild_rows(old: Environment, new: Environment) -> None:
 
     So is the table of tags, since a tag that has lost a row must not count as complete. The next read builds it again.
     """
-    for table in sorted({*_storage.DATA_TABLES, lmdb_format.OWNERS} - {TAGS}):
+    for table in sorted({*DATA_TABLES, lmdb_format.OWNERS} - {TAGS}):
         for rows in verify.row_pages(old.run, table, _storage.prefix_end(table)):
             valid = [(key, value) for key, value in rows if value and not verify.data_row_problem(key, value)]
             new.run(append_rows, valid, write=True)
-            if table == _storage.META and len(valid) < len(rows):
+            if table == META and len(valid) < len(rows):
                 # The corrupt row may have marked a restored journal, so assume that it did.
                 head = old.run(Snapshot.head)
                 new.run(
                     Snapshot.put,
-                    _storage.RESTORED_KEY,
-                    _storage.pack_u64(head) + _storage.encode(RestoredRow("0" * 32, head, 0)),
+                    RESTORED_KEY,
+                    packing.pack_u64(head) + packing.encode(RestoredRow("0" * 32, head, 0)),
                     write=True,
                 )
     new.run(Snapshot.put, lmdb_format.log_key(0), first_link(new.run(levels.read_header).journal_id), write=True)
@@ -101,7 +102,7 @@ def _replay(snapshot: Snapshot, page: dict[int, bytes]) -> None:
         if row is None:
             snapshot.delete(key)
         else:
-            snapshot.put(key, _storage.pack_u64(row[0]) + row[1])
+            snapshot.put(key, packing.pack_u64(row[0]) + row[1])
     for position, record in log:
         if isinstance(record, OperationRecord):
             ranges.extend(snapshot, record.stream, position)

@@ -10,7 +10,7 @@ from journal._backends.lmdb import format as lmdb_format
 from journal._backends.lmdb.levels import read_header
 from journal._backends.lmdb.reader import Item, Snapshot
 from journal._backends.verify import PAGE_ROWS, LogItem, Verifier, row_problem
-from journal._format import records
+from journal._format import packing, records, tables
 from journal.errors import CorruptRecordError
 from journal.values import Finding
 
@@ -43,7 +43,7 @@ class _LmdbVerifier(Verifier):
     def check_page(self, page: list[LogItem]) -> Iterator[Finding]:
         self.balance += sum(
             [
-                hash(lmdb_format.range_prefix(record.stream) + _storage.pack_u64(position))
+                hash(lmdb_format.range_prefix(record.stream) + packing.pack_u64(position))
                 for position, record, _, _ in page
                 if type(record) is records.OperationRecord
             ]
@@ -57,9 +57,9 @@ class _LmdbVerifier(Verifier):
             end = lmdb_format.log_key(0) + b"\x00" if is_log else _storage.prefix_end(table)
             for rows in row_pages(self._read, table, end):
                 yield from [Finding(name, None, lmdb_format.BAD_CHECKSUM) for _, value in rows if not value]
-                if table in _storage.INDEX_TABLES:
+                if table in tables.INDEX_TABLES:
                     yield from self._check_index_rows(rows)
-                elif table in _storage.DATA_TABLES:
+                elif table in tables.DATA_TABLES:
                     problems = [data_row_problem(key, value) for key, value in rows if value]
                     yield from [Finding(name, None, problem) for problem in problems if problem]
                 elif table == lmdb_format.RANGES:
@@ -83,7 +83,7 @@ class _LmdbVerifier(Verifier):
             # One position beyond the log is enough to upset the balance, however long a wrong range is.
             last = min(lmdb_format.from_bytes(key[-8:]), self.position + 1)
             for position in range(first, last + 1):
-                self.balance -= hash(key[:-8] + _storage.pack_u64(position))
+                self.balance -= hash(key[:-8] + packing.pack_u64(position))
 
     def _check_unused_prefixes(self, table: bytes) -> Iterator[Finding]:
         """Report the first valid row, if any, between a table and the next one."""

@@ -13,9 +13,10 @@ from journal import _storage
 from journal._backends.lmdb import format as lmdb_format, ranges
 from journal._backends.lmdb.reader import Item, Snapshot
 from journal._backends.rewrites import Rewrites, read_plan
+from journal._format import packing
 from journal._format.chain import chain
 from journal._format.records import GapRecord, OperationRecord
-from journal._format.tables import index_changes, tag_rows
+from journal._format.tables import STREAMS, index_changes, tag_rows
 from journal.errors import CorruptRecordError
 
 _LARGE_BYTES: Final = 1_500
@@ -54,7 +55,7 @@ class LmdbBatch(msgspec.Struct):
             if type(write := pending.request) is _storage.Write:
                 keys += write.guards
                 if write.records and type(record := write.records[0]) is OperationRecord:
-                    keys.append(_storage.STREAMS + record.stream.encode())
+                    keys.append(STREAMS + record.stream.encode())
         known, changes = snapshot.search(set(keys)), self._changes
         cache: dict[Any, Any] = {}
         for pending in self.pendings:
@@ -95,7 +96,7 @@ class LmdbBatch(msgspec.Struct):
         changes, position, link, records = self._changes, self.head, self.link, write.records
         first, head = position + 1, position + len(records)
         for key, content in write.rows:
-            changes[key] = b"" if content is None else lmdb_format.with_checksum(key, _storage.pack_u64(head) + content)
+            changes[key] = b"" if content is None else lmdb_format.with_checksum(key, packing.pack_u64(head) + content)
             if content and len(content) > _LARGE_BYTES:
                 self.large.append(len(changes[key]))
         log = self._log
@@ -108,7 +109,7 @@ class LmdbBatch(msgspec.Struct):
             if type(record) is OperationRecord:
                 sequence = latest.get(record.stream)
                 if sequence is None:
-                    key = _storage.STREAMS + record.stream.encode()
+                    key = STREAMS + record.stream.encode()
                     value = changes.get(key) or known.get(key) or snapshot.search([key]).get(key, b"")
                     sequence = lmdb_format.from_bytes(value[lmdb_format.CONTENT])
                 sequence = latest[record.stream] = sequence + 1
@@ -118,11 +119,11 @@ class LmdbBatch(msgspec.Struct):
                 range_start = range_start or position
                 following = records[position - first + 1] if position < head else None
                 if type(following) is not OperationRecord or following.stream != record.stream:
-                    key = lmdb_format.range_prefix(record.stream) + _storage.pack_u64(position)
-                    changes[key] = lmdb_format.with_checksum(key, _storage.pack_u64(range_start))
+                    key = lmdb_format.range_prefix(record.stream) + packing.pack_u64(position)
+                    changes[key] = lmdb_format.with_checksum(key, packing.pack_u64(range_start))
                     range_start = 0
             else:
-                body = _storage.encode(record)
+                body = packing.encode(record)
                 if type(record) is GapRecord:  # It is alone in its write.
                     position = head = record.last
             numbered.append((position, record))
@@ -138,10 +139,10 @@ class LmdbBatch(msgspec.Struct):
             if row is None:
                 changes[key] = b""
             else:
-                changes[key] = lmdb_format.with_checksum(key, _storage.pack_u64(row[0]) + row[1])
+                changes[key] = lmdb_format.with_checksum(key, packing.pack_u64(row[0]) + row[1])
         if write.tags:
             for key, position in tag_rows(records, write.tags, first).items():
-                changes[key] = lmdb_format.with_checksum(key, _storage.pack_u64(position))
+                changes[key] = lmdb_format.with_checksum(key, packing.pack_u64(position))
         self.head, self.link = head, link
         return _storage.Receipt(write, first, sequences)
 
@@ -177,4 +178,4 @@ class LmdbBatch(msgspec.Struct):
         snapshot.put_rows(values.items())
         self.touched += 2 * len(values) + len(plan.removed)
         for key, position in plan.rows.items():
-            self._changes[key] = lmdb_format.with_checksum(key, _storage.pack_u64(position))
+            self._changes[key] = lmdb_format.with_checksum(key, packing.pack_u64(position))

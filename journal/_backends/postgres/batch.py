@@ -15,19 +15,10 @@ from journal._backends.postgres import binary
 from journal._backends.postgres.format import PackedRow, describe, load_row
 from journal._backends.rewrites import RewritePlan
 from journal._format.chain import chained_fields
+from journal._format.packing import encode
 from journal._format.records import LogRecord, OperationRecord, kind_of
-from journal._format.tables import index_changes, tagged_events
-from journal._storage import (
-    STREAMS,
-    Conflict,
-    KeyRange,
-    Receipt,
-    SpaceClass,
-    Write,
-    encode,
-    in_key_order,
-    key_range,
-)
+from journal._format.tables import STREAMS, index_changes, tagged_events
+from journal._storage import Conflict, KeyRange, Receipt, SpaceClass, Write, in_key_order, key_range
 from journal._support.sizes import WRITE_BYTES_MAX
 from journal.errors import CorruptRecordError
 

@@ -25,8 +25,10 @@ from journal._backends.postgres.session import ServerSession
 from journal._backends.postgres.snapshot import SnapshotVerifier, TransactionReader, open_snapshot
 from journal._backends.postgres.url import parse_url
 from journal._backends.verify import LogItem
+from journal._format.packing import encode, pack_u64
 from journal._format.records import Header, MoveRow, OperationRecord
-from journal._storage import LOG_SECRET_KEY, MOVE_KEY, OPEN, Row, encode, pack_u64
+from journal._format.tables import LOG_SECRET_KEY, MOVE_KEY, OPEN
+from journal._storage import Row
 from journal.errors import JournalBusyError
 from journal.values import Finding
 

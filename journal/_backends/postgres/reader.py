@@ -11,11 +11,10 @@ from typing import Any, Final
 from journal._backends.postgres import binary
 from journal._backends.postgres.format import PackedRow, load_operations, load_row
 from journal._format.records import OperationRecord, PrunedRecord, first_position, unreadable_positions
+from journal._format.tables import EPOCHS, STREAMS
 from journal._storage import (
-    EPOCHS,
     MISSING,
     PAGE_BYTES_MAX,
-    STREAMS,
     KeyRange,
     LastPage,
     OperationPage,

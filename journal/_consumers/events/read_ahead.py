@@ -18,6 +18,7 @@ import msgspec
 from journal import _storage
 from journal._codec.keys import encode_key
 from journal._effects.calls import EffectCall
+from journal._format import tables
 from journal._format.records import ACCEPTED, StoredEffectEvent
 from journal._log.pacing import FRESH_SECONDS, grown
 from journal._primitives.requests import Context
@@ -114,7 +115,7 @@ class ReadAhead:
         starts: set[tuple[object, ...]] = {(event.stream, word) for word in self._words for event in events}
         if self._has_event_keys:
             starts.update((event.stream, event.epoch, event.op_id) for event in events)
-        prefixes = (_storage.EFFECTS + encode_key(start)[: _storage.NAME_BYTES_MAX] for start in starts)
+        prefixes = (tables.EFFECTS + encode_key(start)[: tables.NAME_BYTES_MAX] for start in starts)
         return [(prefix, _storage.prefix_end(prefix)) for prefix in prefixes]
 
 
@@ -122,4 +123,4 @@ def _is_success(row: _storage.Row, row_key: bytes | None) -> bool:
     """Return whether a record is an intact success, and belongs to the index row that has led to it."""
     entry = row.record
     is_accepted = row.problem is None and type(entry) is StoredEffectEvent and entry.phase is ACCEPTED
-    return is_accepted and row_key in _storage.index_keys(entry)
+    return is_accepted and row_key in tables.index_keys(entry)

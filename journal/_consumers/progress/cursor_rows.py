@@ -13,6 +13,7 @@ from journal import _storage
 from journal._consumers.progress.deferred import Rows
 from journal._consumers.progress.failures import after_progress
 from journal._effects.calls import Progress
+from journal._format import packing
 from journal._format.records import CursorRow
 from journal._log.cursors import READ_MODEL_KIND, cursor_key, read_row
 from journal._primitives.requests import Context, CursorChangedError, CursorLostError, Steps
@@ -124,7 +125,7 @@ class CursorView(ABC):
         # effect instead, the outcome's own guard rejects the whole write.
         if not is_unchanged or self._restored_at != self._ctx.store.restored_at:
             return outcome
-        rows = [*outcome.rows, (self.key, _storage.encode(early_save.new))]
+        rows = [*outcome.rows, (self.key, packing.encode(early_save.new))]
         return replace(outcome, rows=rows, answer=early_save)
 
     def adopt_early_save(self, found: CursorRow | None = None) -> None:
@@ -174,7 +175,7 @@ class CursorView(ABC):
         # the space that is kept for that.
         adds_rows = any(value is not None for _, value in rows or ())
         space_class = _storage.SpaceClass.NEW_WORK if adds_rows else _storage.SpaceClass.CLEANUP
-        return _storage.Write(rows=[(self.key, _storage.encode(row)), *(rows or ())], space_class=space_class)
+        return _storage.Write(rows=[(self.key, packing.encode(row)), *(rows or ())], space_class=space_class)
 
 
 class _EarlySave(msgspec.Struct):

@@ -20,9 +20,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from journal import _storage
-from journal._format.packing import name_key
+from journal._format.packing import encode, name_key, pack_u64
 from journal._format.records import CursorRow, FailedRow
-from journal._format.tables import DEFERRED_EVENTS, FAILED_EVENTS, RESOLVED_EVENTS
+from journal._format.tables import CURSORS, DEFERRED_EVENTS, FAILED_EVENTS, RESOLVED_EVENTS
 from journal._log import cursors
 from journal._log.reading import Scan
 from journal._primitives.requests import Read, Steps
@@ -37,7 +37,7 @@ Rows = list[tuple[bytes, bytes | None]]
 
 def row_key(kind: bytes, name: str, position: int) -> bytes:
     """Return the key of an event's row."""
-    return kind + name_key(name) + _storage.pack_u64(position)
+    return kind + name_key(name) + pack_u64(position)
 
 
 def _scan(
@@ -120,7 +120,7 @@ def end_delays(reader: _storage.Reader, name: str, row: CursorRow, position: int
     for failed_at, failed in read_failures(reader, name, row, *span):
         if failed.failure.not_before:
             ended = replace(failed, failure=replace(failed.failure, not_before=0))
-            rows.append((row_key(FAILED_EVENTS, name, failed_at), _storage.encode(ended)))
+            rows.append((row_key(FAILED_EVENTS, name, failed_at), encode(ended)))
     return rows
 
 
@@ -131,9 +131,9 @@ def erase_errors(at: int, reader: _storage.Reader, _: object) -> _storage.Write:
     for stored in _storage.scan_all(reader, FAILED_EVENTS):  # This includes void rows.
         failed = _storage.decode_row(stored, FailedRow)
         if failed.failure.error not in (None, _ERASED):
-            rows.append((stored.key, _storage.encode(replace(failed, failure=replace(failed.failure, error=_ERASED)))))
+            rows.append((stored.key, encode(replace(failed, failure=replace(failed.failure, error=_ERASED)))))
             names.add(stored.key[len(FAILED_EVENTS) + 1 : -8])
-    for stored in _storage.scan_all(reader, _storage.CURSORS):
+    for stored in _storage.scan_all(reader, CURSORS):
         old = new = _storage.decode_row(stored, CursorRow)
         if old.failure and old.failure.error:
             new = replace(new, failure=replace(old.failure, error=_ERASED))
@@ -142,5 +142,5 @@ def erase_errors(at: int, reader: _storage.Reader, _: object) -> _storage.Write:
         if stored.key[1:] in names:
             new = replace(new, revision=cursors.next_revision(old, at))
         if new != old:
-            rows.append((stored.key, _storage.encode(new)))
+            rows.append((stored.key, encode(new)))
     return _storage.Write(rows=rows, space_class=_storage.SpaceClass.CLEANUP)

@@ -17,7 +17,7 @@ from journal._codec.keys import decode_key
 from journal._consumers.progress import deferred
 from journal._consumers.repairs import cursor_actions
 from journal._effects import ledger
-from journal._format import records
+from journal._format import packing, records
 from journal._format.records import PARK_ACTION, ActionRow, CursorRow, OperationRecord, StoredEffectEvent
 from journal._format.tables import RESOLVED_EVENTS
 from journal._log.cursors import EFFECT_KINDS, cursor_key, next_revision, read_cursors, read_row
@@ -69,7 +69,7 @@ def tell_consumer(
     # End the stored backoff, so that a resolution during the next round doesn't wake the consumer again.
     if is_in_delay:
         woken = replace(woken, active_at=resolution.at)
-    rows = [(cursor_key(name), _storage.encode(woken))]
+    rows = [(cursor_key(name), packing.encode(woken))]
     # A permanent failure has also kept the event's later effects from running.
     leaves_work = resolution.phase is records.FAILED or ledger.is_permanent(before)
     is_unread = last is None and not deferred.has_passed(reader, name, row, resolution.event_position)
@@ -86,7 +86,7 @@ def tell_consumer(
     if action is None:
         return _storage.Write()
     number = cursor_actions.read_index(reader, name, indexes).count
-    rows.append((cursor_actions.action_key(name, number), _storage.encode(action)))
+    rows.append((cursor_actions.action_key(name, number), packing.encode(action)))
     return _storage.Write(rows=rows, answer=action)
 
 
@@ -114,7 +114,7 @@ def _waking(name: str, positions: list[int], now: int, reader: _storage.Reader, 
     if row is None:
         return _storage.Write()
     woken = replace(row, revision=next_revision(row, now), active_at=min(row.active_at, now))
-    rows = [(cursor_key(name), _storage.encode(woken))]
+    rows = [(cursor_key(name), packing.encode(woken))]
     rows += [(deferred.row_key(RESOLVED_EVENTS, name, position), b"") for position in positions if position]
     return _storage.Write(rows=rows, space_class=_storage.SpaceClass.CLEANUP)
 

@@ -12,6 +12,7 @@ from journal import _storage
 from journal._codec.keys import key_text, keys_with_text
 from journal._effects import ledger
 from journal._effects.reading import read_events
+from journal._format import packing, tables
 from journal._format.records import (
     ACCEPTED,
     CLEARED,
@@ -41,7 +42,7 @@ class RowKeys(NamedTuple):
 
 def row_keys(text: str) -> RowKeys:
     """Return the possible keys of an effect's row, given the effect's key as the logs spell it."""
-    key = _storage.LOGGED_EFFECTS + _storage.digest(text.encode())
+    key = tables.LOGGED_EFFECTS + packing.digest(text.encode())
     return RowKeys(key, key + b"/acknowledged")
 
 
@@ -49,8 +50,8 @@ def _storing(effect: LoggedEffectRow) -> dict[bytes, bytes | None]:
     """Return the changes that make `effect` the only row of its key."""
     keys = row_keys(effect.key)
     if effect.acknowledgement:
-        return {keys.unacknowledged: None, keys.acknowledged: _storage.encode(effect)}
-    return {keys.unacknowledged: _storage.encode(effect), keys.acknowledged: None}
+        return {keys.unacknowledged: None, keys.acknowledged: packing.encode(effect)}
+    return {keys.unacknowledged: packing.encode(effect), keys.acknowledged: None}
 
 
 def acknowledge(texts: list[str], note: str, reader: _storage.Reader, _: object) -> _storage.Write:
@@ -84,9 +85,9 @@ def remember(effects: list[LoggedEffectRow], reader: _storage.Reader, _: object)
         effect = logged
         is_known = False
         for row in related[logged.key]:
-            if row.key.startswith(_storage.LOGGED_EFFECTS):
+            if row.key.startswith(tables.LOGGED_EFFECTS):
                 effect = _merge(decode(row), logged)
-            elif row.key.startswith(_storage.PRUNED):
+            elif row.key.startswith(tables.PRUNED):
                 is_known = True
             elif ledger.is_handled(row.record):  # No call will record it again.
                 is_known = True
@@ -133,7 +134,7 @@ def _allows_repeat(entry: StoredEffectEvent) -> bool:
 def _unreported_success(reader: _storage.Reader, state: ledger.State) -> list[StoredEffectEvent]:
     """Return the `LATE` record that reports an effect's success in the old logs, unless it is already stored."""
     late = late_success(state.record)
-    return [] if any(reader.get(_storage.index_keys(late))) else [late]
+    return [] if any(reader.get(tables.index_keys(late))) else [late]
 
 
 def late_success(entry: StoredEffectEvent) -> StoredEffectEvent:

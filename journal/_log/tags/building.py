@@ -7,13 +7,14 @@ from functools import partial
 from itertools import chain
 from typing import Final
 
+from journal._format.packing import pack_u64
 from journal._format.tables import tag_value_key
 from journal._log.hooks import Hooks, as_hook
 from journal._log.reading import Scan, head
 from journal._log.tag_declarations import DeclaredTag
 from journal._log.tags import marks
 from journal._primitives.requests import Context, Read, Steps
-from journal._storage import Decision, Reader, pack_u64
+from journal._storage import Decision, Reader
 from journal.errors import InvalidOperationError
 from journal.values import Committed
 

@@ -7,10 +7,11 @@ from collections.abc import Callable, Iterator
 import msgspec
 from msgspec.structs import replace
 
+from journal._format.packing import encode
 from journal._format.records import RequiredTag, RequiredTags, TagMarkRow, TagsRecord
 from journal._format.tables import TAG_COMPLETE
 from journal._log.tag_declarations import DeclaredTag
-from journal._storage import Reader, Row, Write, decode_row, encode
+from journal._storage import Reader, Row, Write, decode_row
 
 
 def mark_of(row: Row | None) -> TagMarkRow:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Container
 
 from journal import _storage
+from journal._format import packing
 from journal._format.records import TagNeedsRow
 from journal._format.tables import TAG_NEEDS
 from journal._log.hooks import Hooks
@@ -21,7 +22,7 @@ def _own_needs(hooks: Hooks) -> list[TagNeedsRow]:
 def unsaved_rows(hooks: Hooks, reader: _storage.Reader) -> list[tuple[bytes, bytes]]:
     """Return the rows for a handle's tags that are missing, corrupt or different in the store."""
     saved = {row.key: row.value for row in _storage.scan_all(reader, TAG_NEEDS) if row.problem is None}
-    own = {TAG_NEEDS + _storage.digest(needs.name.encode()): _storage.encode(needs) for needs in _own_needs(hooks)}
+    own = {TAG_NEEDS + packing.digest(needs.name.encode()): packing.encode(needs) for needs in _own_needs(hooks)}
     return [(key, value) for key, value in own.items() if saved.get(key) != value]
 
 

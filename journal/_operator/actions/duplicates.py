@@ -6,9 +6,10 @@ from msgspec.structs import replace
 
 from journal._effects.duplicates import read_duplicates
 from journal._format.records import VIA_RESOLVE, StoredEffectEvent
+from journal._format.tables import index_keys
 from journal._primitives.requests import Steps
 from journal._primitives.rows import combine
-from journal._storage import Decision, Reader, Row, Write, index_keys
+from journal._storage import Decision, Reader, Row, Write
 
 
 def acknowledge(encoded_key: bytes, position: int | None, note: str) -> Steps[bool]:

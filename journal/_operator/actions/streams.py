@@ -27,6 +27,7 @@ from journal._consumers.repairs import cursor_actions, resolutions
 from journal._effects import ledger
 from journal._effects.after_restore import logged_effects
 from journal._format.records import ACCEPTED, FAILED, ActionRow, CursorRow, StoredEffectEvent
+from journal._format.tables import OPEN, UNRESOLVED
 from journal._log import cursors, reading
 from journal._operator.actions import resolution
 from journal._operator.actions.consumers import moved_row, read_failure, read_success, require_cursor
@@ -35,7 +36,7 @@ from journal._primitives.requests import Context, Read, Steps
 from journal.errors import NotPerformed
 from journal.values.admin import StreamChange
 
-_UNSETTLED_TABLES: Final = (_storage.OPEN, _storage.UNRESOLVED)
+_UNSETTLED_TABLES: Final = (OPEN, UNRESOLVED)
 
 
 class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):

@@ -18,6 +18,7 @@ from journal._codec.keys import encode_key
 from journal._commands.timers import find_timer_events
 from journal._effects.ledger import State, idempotency_key, read_state, record_of
 from journal._effects.reading import checked_record, effect_pages, read_late_events, state_pages
+from journal._format import tables
 from journal._format.records import OperationRecord, StoredEffectEvent
 from journal._log.streams import Epoch, read_epoch, read_epochs, sequence_of
 from journal._operator.reports.commands import EventCommand, commands_of
@@ -57,8 +58,8 @@ class BrowsedEvent(msgspec.Struct, frozen=True):
 
 def streams(reader: Reader, prefix: str, after: str, limit: int) -> Iterator[tuple[str, Epoch, int]]:
     """Yield the name, epoch and last sequence of each stream after a name, reading `limit` at a time."""
-    start = _storage.STREAMS + max(prefix, after + "\x00").encode()
-    rows = _storage.scan_valid(reader, start, _storage.prefix_end(_storage.STREAMS + prefix.encode()), limit)
+    start = tables.STREAMS + max(prefix, after + "\x00").encode()
+    rows = _storage.scan_valid(reader, start, _storage.prefix_end(tables.STREAMS + prefix.encode()), limit)
     while sequences := {row.key[1:].decode(): sequence_of(row) for row in islice(rows, limit)}:
         epochs = read_epochs(reader, sequences)
         yield from ((name, epoch, sequences[name]) for name, epoch in epochs.items())
@@ -85,16 +86,16 @@ def find_event(
     reader: Reader, stream: str, op_id: str, effects_max: int = _EFFECTS_MAX, *, is_exhaustive: bool = False
 ) -> list[BrowsedEvent]:
     """Return a list that has the event with an ID, or is empty."""
-    found = reader.get([_storage.identity_key(stream, read_epoch(reader, stream).number, op_id)])
+    found = reader.get([tables.identity_key(stream, read_epoch(reader, stream).number, op_id)])
     hidden = read_epoch(reader, stream).hidden_through
     return _events(reader, [row for row in found if row], hidden, effects_max, is_exhaustive=is_exhaustive)
 
 
 def events_with_id(reader: Reader, op_id: str, streams_max: int | None = None) -> Iterator[tuple[str, int]]:
     """Yield the stream and position of each event with an ID. Each page of streams takes three reads."""
-    rows = islice(_storage.checked(_storage.scan_all(reader, _storage.STREAMS)), streams_max)
+    rows = islice(_storage.checked(_storage.scan_all(reader, tables.STREAMS)), streams_max)
     while names := [row.key[1:].decode() for row in islice(rows, _storage.PAGE_RECORDS)]:
-        keys = [_storage.identity_key(name, epoch.number, op_id) for name, epoch in read_epochs(reader, names).items()]
+        keys = [tables.identity_key(name, epoch.number, op_id) for name, epoch in read_epochs(reader, names).items()]
         found = zip(names, reader.get(keys), strict=True)
         yield from ((name, row.position) for name, row in found if row)
 

@@ -7,8 +7,10 @@ from typing import Final
 
 from journal._codec.text import mask_varying
 from journal._effects.ledger import is_found_after_failure, is_unconfirmed_failure
+from journal._format.packing import digest, encode
 from journal._format.records import ACCEPTED, FAILED, INTENT, UNCERTAIN, VIA_RECONCILE, VIA_RESOLVE, StoredEffectEvent
-from journal._storage import OwnerStatus, Reader, Row, Store, digest, encode, superseded
+from journal._format.tables import superseded
+from journal._storage import OwnerStatus, Reader, Row, Store
 
 _CODE: Final = re.compile(
     r"(?<![\w/.-])\d+\.\d+\.\d+(?!\.?\d)"  # 5.1.1

@@ -10,6 +10,7 @@ from journal import _storage
 from journal._codec.keys import decode_key, encode_key, encode_prefix, has_prefix
 from journal._commands import endings
 from journal._commands.execution import read_event_rows
+from journal._format import tables
 from journal._format.records import COMMAND_KEY_PART, ERASED, REFUSAL_KEY_PART, OperationRecord, StepRecord
 from journal._retention.history import read_outcomes
 from journal._support.times import to_datetime
@@ -41,7 +42,7 @@ class EventCommand(msgspec.Struct, frozen=True, kw_only=True):
 def commands_of(reader: _storage.Reader, event_identity: tuple[str, int, str]) -> list[EventCommand]:
     """Return the commands of the event with a stream, epoch and `op_id`, in the order in which they ended."""
     prefix = encode_prefix(event_identity)
-    steps = _storage.checked(_storage.scan_all(reader, _storage.STEPS + prefix[: _storage.NAME_BYTES_MAX]))
+    steps = _storage.checked(_storage.scan_all(reader, tables.STEPS + prefix[: tables.NAME_BYTES_MAX]))
     found = (_command_of(reader, step) for step in steps if has_prefix(step.record.key, prefix))
     return sorted(filter(None, found), key=lambda command: command.position)
 

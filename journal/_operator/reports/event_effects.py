@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from journal import _storage
 from journal._codec.keys import decode_key, encode_prefix
 from journal._effects.reading import state_pages
+from journal._format import tables
 from journal._format.records import OperationRecord, StoredEffectEvent
 from journal._primitives.rows import get_all
 from journal._storage import Reader, Row
@@ -54,7 +55,7 @@ def find_effect_keys(reader: Reader, events: list[Row], *, is_exhaustive: bool =
             complete_from = 0
         else:
             links += _search_likely_keys(reader, events, links)
-            for table in (_storage.OPEN, _storage.PHASES):
+            for table in (tables.OPEN, tables.PHASES):
                 links += _links_in(reader.scan(table, _storage.prefix_end(table), _storage.PAGE_RECORDS))
 
     keys: dict[int, list[bytes]] = {position: [] for position in positions}
@@ -80,7 +81,7 @@ def _search_all_effects(reader: Reader, positions: set[int], *, is_exhaustive: b
 
 def _has_few_effects(reader: Reader) -> bool:
     try:
-        (keys,) = reader.locate([(_storage.EFFECTS, _storage.prefix_end(_storage.EFFECTS))], _SCANNED_EFFECTS_MAX + 1)
+        (keys,) = reader.locate([(tables.EFFECTS, _storage.prefix_end(tables.EFFECTS))], _SCANNED_EFFECTS_MAX + 1)
     except CorruptRecordError:  # A damaged effect must not hide the stream.
         return False
     return len(keys) <= _SCANNED_EFFECTS_MAX
@@ -97,7 +98,7 @@ def _search_likely_keys(reader: Reader, events: list[Row], seen: list[_Link]) ->
     starts = []
     for prefix in prefixes:
         with contextlib.suppress(ValueError):  # No effect can have a key that is too long.
-            starts.append(_storage.EFFECTS + encode_prefix(prefix)[: _storage.NAME_BYTES_MAX])
+            starts.append(tables.EFFECTS + encode_prefix(prefix)[: tables.NAME_BYTES_MAX])
     ranges = [(start, _storage.prefix_end(start)) for start in starts]
     with contextlib.suppress(CorruptRecordError):  # It must not hide the stream, whose page says that it's incomplete.
         found = chain.from_iterable(reader.locate(ranges, _KEYS_PER_PREFIX_MAX) if ranges else ())

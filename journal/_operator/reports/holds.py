@@ -8,7 +8,7 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from journal import _storage
-from journal._format.tables import LOST_WORK
+from journal._format.tables import LOST_WORK, identity_key
 from journal._log.streams import read_epochs
 from journal._primitives.holds import hold_key
 from journal._restore import lost_work
@@ -109,7 +109,7 @@ def current_position(reader: _storage.Reader, loss: Loss) -> int | None:
     """Return the position that the event of a lost action has now, or `None` if the journal lacks that event."""
     stream = str(loss["name"])
     epoch = read_epochs(reader, {stream})[stream]
-    (event,) = reader.get([_storage.identity_key(stream, epoch.number, str(loss["op_id"]))])
+    (event,) = reader.get([identity_key(stream, epoch.number, str(loss["op_id"]))])
     return None if event is None else event.position
 
 

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from journal._effects.after_restore import logged_effects
 from journal._effects.ledger import idempotency_keys
 from journal._format.records import LoggedEffectRow
-from journal._storage import LOGGED_EFFECTS, Reader, Store, scan_all
+from journal._format.tables import LOGGED_EFFECTS
+from journal._storage import Reader, Store, scan_all
 
 
 def read_all(reader: Reader) -> Iterator[LoggedEffectRow]:

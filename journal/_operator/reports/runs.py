@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 from journal import _storage
 from journal._codec.keys import decode_key
 from journal._effects import ledger
+from journal._format import tables
 from journal._format.records import ACCEPTED, FAILED, UNWANTED, VIA_RESOLVE, PrunedRecord, StoredEffectEvent
 from journal._operator.reports.causes import cause_of
 from journal._operator.reports.key_names import names_in
@@ -166,7 +167,7 @@ def _without_interrupted(reader: _storage.Reader, runs: dict[str, _Run], recent_
 
 def _end_of_attempt(failure: ledger.State) -> int:
     """Return where a failure's attempt has ended. Other events may succeed before its retry records it as uncertain."""
-    return _storage.superseded(failure.position, failure.record) or failure.position
+    return tables.superseded(failure.position, failure.record) or failure.position
 
 
 def _finds_end(reader: _storage.Reader, name: str, after: int, before: int) -> bool:

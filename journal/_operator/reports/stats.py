@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from journal import _storage
 from journal._effects.ledger import phase_prefix
-from journal._format import records
+from journal._format import records, tables
 from journal._log import outbox
 from journal.values import Stats
 
@@ -19,19 +19,19 @@ def read_stats(store: _storage.Backend, *, commits: int, entries: int) -> Stats:
         format_version=records.FORMAT_VERSION,
         head=head,
         records=_storage.count_records(store, head),
-        operations=count(_storage.IDENTITIES),
-        streams=count(_storage.STREAMS),
-        effects=count(_storage.EFFECTS) + count(_storage.OPEN) - count(phase_prefix(records.CLEARED)),
-        unfinished=count(_storage.OPEN) + count(phase_prefix(records.FAILED)) - count(_storage.HANDLED_FAILURES),
+        operations=count(tables.IDENTITIES),
+        streams=count(tables.STREAMS),
+        effects=count(tables.EFFECTS) + count(tables.OPEN) - count(phase_prefix(records.CLEARED)),
+        unfinished=count(tables.OPEN) + count(phase_prefix(records.FAILED)) - count(tables.HANDLED_FAILURES),
         uncertain=count(phase_prefix(records.UNCERTAIN)),
-        steps=count(_storage.STEPS),
-        cursors=count(_storage.CURSORS),
+        steps=count(tables.STEPS),
+        cursors=count(tables.CURSORS),
         map_bytes=map_bytes,
         used_bytes=used_bytes,
         file_bytes=file_bytes,
         commits=commits,
         entries=entries,
-        pruned=count(_storage.PRUNED),
+        pruned=count(tables.PRUNED),
         outbox_waiting=outbox.count_waiting(store),
         outbox_refused=outbox.count_refused(store),
     )

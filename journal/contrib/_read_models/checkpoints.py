@@ -14,6 +14,7 @@ from journal import _storage
 from journal._consumers.pages import Pager
 from journal._consumers.progress import lag, ownership
 from journal._consumers.progress.failures import StuckError
+from journal._format import packing
 from journal._format.records import CursorRow
 from journal._log import cursors, reading, restores, streams
 from journal._log.schemas import Schema
@@ -192,7 +193,7 @@ class Checkpoints:
                 kind=cursors.READ_MODEL_KIND,
                 revision=cursors.next_revision(old, now),
             )
-            rows = [(cursors.cursor_key(self.model.name), _storage.encode(row))]
+            rows = [(cursors.cursor_key(self.model.name), packing.encode(row))]
             # A read model may have to catch up before a full journal can be compacted.
             return _storage.Write(rows=rows, space_class=_storage.SpaceClass.CLEANUP)
 

@@ -9,7 +9,8 @@ import pytest
 
 import journal
 from journal import AlreadyCommitted, Committed, Intent, Journal, Key, NotPerformed, Uncertain
-from journal._storage import REFUSED, pack_u64
+from journal._format.packing import pack_u64
+from journal._format.tables import REFUSED
 from journal.admin import Admin
 from journal.errors import EffectConflictError, EffectPrunedError, InvalidCompactionError
 from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain

@@ -11,7 +11,8 @@ import pydantic
 import pytest
 
 import journal
-from journal._storage import META, scan_all
+from journal._format.tables import META
+from journal._storage import scan_all
 from journal.errors import JournalFullError
 from tests.support import rows
 from tests.support.models import LIBRARIES, dataclass, pydantic_model, struct

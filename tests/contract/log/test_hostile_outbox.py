@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from journal import Journal
-from journal._storage import OUTBOX, REFUSED, UNCHECKED, pack_u64
+from journal._format.packing import pack_u64
+from journal._format.tables import OUTBOX, REFUSED, UNCHECKED
 from tests.contract.conftest import Facade, SyncFacade
 from tests.support.outbox import stored_entry
 from tests.support.rows import commit

@@ -12,11 +12,12 @@ from msgspec.structs import replace
 import journal
 from journal import Journal
 from journal._backends.lmdb.format import RANGES, log_key
+from journal._format.packing import encode, pack_u64
 from journal._format.records import CompactionRecord, DeletionRow
-from journal._format.tables import FLOORS
+from journal._format.tables import DELETIONS, EPOCHS, FLOORS, STREAMS
 from journal._retention import pruning
 from journal._runtime import state_cache
-from journal._storage import DELETIONS, EPOCHS, PAGE_RECORDS, STREAMS, encode, pack_u64
+from journal._storage import PAGE_RECORDS
 from journal.errors import (
     CompactedCursorError,
     CorruptRecordError,

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 import journal
 from journal import Committed, Execute, Intent, Journal, NotPerformed, Retry, Transaction, _storage
+from journal._format import packing, tables
 from journal.admin import Admin
 from journal.errors import EffectConflictError, JournalBusyError
 from recovery import Stop
@@ -389,7 +390,7 @@ def test_command_with_a_random_stream_stops_although_a_stored_row_allows_its_cha
         restore = _storage.read_restored(reader)
         assert restore
         allowed = replace(restore, ignored_changes={"command": reader.head()})
-        return _storage.Write(rows=[(_storage.RESTORED_KEY, _storage.encode(allowed))])
+        return _storage.Write(rows=[(tables.RESTORED_KEY, packing.encode(allowed))])
 
     def commit() -> Any:
         yield _storage.Decision(allow_changed_commands)

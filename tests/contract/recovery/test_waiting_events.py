@@ -15,9 +15,10 @@ from journal._consumers.concurrent.saver import Saver
 from journal._consumers.progress import deferred
 from journal._consumers.progress.cursor_rows import CursorView
 from journal._consumers.repairs.known_actions import KnownActions
+from journal._format.packing import encode
 from journal._format.tables import DEFERRED_EVENTS, FAILED_EVENTS, RESOLVED_EVENTS, WAITING
 from journal._log.cursors import cursor_key, read_row
-from journal._storage import Write, encode, scan_all
+from journal._storage import Write, scan_all
 from journal._support.times import to_datetime
 from recovery.halts import Halts
 from tests.contract.recovery.payroll import BY, HOUR, QUICK, Declined, Payroll

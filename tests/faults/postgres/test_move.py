@@ -19,9 +19,11 @@ import pytest
 import journal
 from journal._backends import transfer
 from journal._backends.lmdb import endpoint
+from journal._format.packing import digest
 from journal._format.records import OperationRecord, PrunedRecord, StepRecord
+from journal._format.tables import IDENTITIES, identity_key
 from journal._runtime.locations import init, move
-from journal._storage import IDENTITIES, Pending, Write, digest, identity_key
+from journal._storage import Pending, Write
 from tests.support.cli import fill, run
 from tests.support.cursors import saved_cursors
 from tests.support.postgres import connect, sql

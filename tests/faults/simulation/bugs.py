@@ -21,10 +21,10 @@ from journal._effects import endings as effect_endings, intents, ledger, lookups
 from journal._effects.after_restore import lost_attempts
 from journal._effects.calls import EffectCall, Progress
 from journal._format.records import GAP_END_MIN, VIA_RECONCILE, VIA_RUN, Via
-from journal._format.tables import DEFERRED_EVENTS
+from journal._format.tables import DEFERRED_EVENTS, STREAMS
 from journal._log import restores
 from journal._primitives.requests import Acquire, Run
-from journal._storage import STREAMS, Write
+from journal._storage import Write
 from recovery import Verdict
 from recovery.halts import Halts
 from recovery.scheduling.providers import Providers

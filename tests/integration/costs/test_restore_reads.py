@@ -7,13 +7,14 @@ from typing import Any
 import pytest
 
 import journal
-from journal import Committed, EffectUnresolvedError, Intent, NotPerformed, _storage
+from journal import Committed, EffectUnresolvedError, Intent, NotPerformed
 from journal._backends.lmdb.reader import Snapshot
+from journal._format import tables
 from journal.testing import ManualClock
 from tests.support.restores import Placed
 from tests.support.stubs import Stub
 
-RESTORE_PREFIXES = (_storage.RESTORED_KEY, _storage.LOGGED_EFFECTS, _storage.LOGGED_CONTENTS)
+RESTORE_PREFIXES = (tables.RESTORED_KEY, tables.LOGGED_EFFECTS, tables.LOGGED_CONTENTS)
 
 
 @pytest.fixture

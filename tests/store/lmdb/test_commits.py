@@ -15,16 +15,8 @@ import journal
 from journal._backends.lmdb import environment, headroom, locking, pages, paths, reader, store as store_module, writer
 from journal._backends.lmdb.store import LmdbStore
 from journal._codec.keys import encode_key
-from journal._storage import (
-    CURSORS,
-    STEPS,
-    Conflict,
-    Decision,
-    Pending,
-    Receipt,
-    SpaceClass,
-    Write,
-)
+from journal._format.tables import CURSORS, STEPS
+from journal._storage import Conflict, Decision, Pending, Receipt, SpaceClass, Write
 from journal._support import files, locks
 from journal.errors import CommitFailedError, JournalClosedError, JournalFullError
 from tests.support.interrupts import InterruptAt, interrupt_each_line

@@ -18,22 +18,9 @@ from journal._backends.lmdb import (
 from journal._backends.lmdb.format import HEADER_KEY, LOG, OWNERS, RANGES, TABLES, log_key, with_checksum
 from journal._backends.lmdb.store import LmdbStore
 from journal._codec.keys import encode_key
-from journal._format.tables import TAG_RESETS
-from journal._storage import (
-    EFFECTS,
-    INDEX_TABLES,
-    OPEN,
-    RESTORED_KEY,
-    STEPS,
-    LastPage,
-    Reader,
-    Receipt,
-    Write,
-    checked,
-    pack_u64,
-    prefix_end,
-    scan_all,
-)
+from journal._format.packing import pack_u64
+from journal._format.tables import EFFECTS, INDEX_TABLES, OPEN, RESTORED_KEY, STEPS, TAG_RESETS
+from journal._storage import LastPage, Reader, Receipt, Write, checked, prefix_end, scan_all
 from journal._support import files
 from journal.errors import CorruptRecordError
 from tests.support.journals import accept

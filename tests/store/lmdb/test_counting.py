@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 import journal
-from journal._storage import META
+from journal._format.tables import META
 from tests.support.rows import commit
 
 

@@ -10,6 +10,7 @@ import pytest
 import journal
 from journal._backends.lmdb.format import HEADER_KEY, LINK, decode_value, log_key, with_checksum
 from journal._format.chain import chain
+from journal._format.packing import digest, encode
 from journal._format.records import (
     CONTENT_FIELDS,
     LogRecord,
@@ -17,10 +18,6 @@ from journal._format.records import (
     PrunedRecord,
     SubmissionRecord,
     is_erased,
-)
-from journal._storage import (
-    digest,
-    encode,
 )
 from journal.errors import UnsupportedFormatError
 from tests.support.golden import (

@@ -9,14 +9,9 @@ import pytest
 from journal import Journal
 from journal._codec.keys import encode_key
 from journal._format.records import StepRecord
+from journal._format.tables import CURSORS, STEPS
 from journal._runtime.paths import import_postgres
-from journal._storage import (
-    CURSORS,
-    STEPS,
-    Decision,
-    Pending,
-    Write,
-)
+from journal._storage import Decision, Pending, Write
 
 
 class Network:

@@ -16,20 +16,11 @@ from journal import Accepted, EffectUnresolvedError, Intent, Journal, NotPerform
 from journal._codec.keys import encode_key
 from journal._effects.late_records import commit_decision
 from journal._format.chain import chain, first_link
+from journal._format.packing import encode
 from journal._format.records import AT_MOST_ONCE, INTENT, PrunedRecord, StoredEffectEvent
+from journal._format.tables import CURSORS, OPEN, STEPS
 from journal._runtime.paths import import_postgres
-from journal._storage import (
-    CURSORS,
-    OPEN,
-    STEPS,
-    Decision,
-    Pending,
-    Reader,
-    Receipt,
-    Write,
-    encode,
-    scan_all,
-)
+from journal._storage import Decision, Pending, Reader, Receipt, Write, scan_all
 from journal._support import processes
 from journal.errors import JournalUnavailableError
 from tests.store.postgres.statements import Network, commit, network, step

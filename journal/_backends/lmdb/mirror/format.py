@@ -19,10 +19,10 @@ from zlib import crc32
 
 import msgspec
 
-from journal import _storage
 from journal._backends.lmdb import locking
 from journal._backends.lmdb.format import DECODE_ERRORS, POSITION_MAX, is_valid, with_checksum
 from journal._codec.text import format_second
+from journal._format import packing
 from journal._support import files
 from journal._support.times import to_datetime
 from journal.errors import CorruptRecordError, JournalBusyError
@@ -102,7 +102,7 @@ class Frame(NamedTuple):
     @classmethod
     def after(cls, last: Mark, changes: Changes, *, has_base: bool, switches: bool = False) -> Frame:
         """Return the frame that follows `last`. If it `switches`, it is the first one of the other file."""
-        body = _storage.encode(changes)
+        body = packing.encode(changes)
         file = 1 - last.file if switches else last.file
         start = HEADER_BYTES if switches else last.end
         end = start + MARK_BYTES + len(body)

@@ -16,21 +16,22 @@ from journal._backends.lmdb.format import CONTENT, is_valid
 from journal._backends.lmdb.mirror.format import FILE_NAMES, Changes, Mark, is_stopped
 from journal._backends.lmdb.reader import Snapshot
 from journal._codec.text import shell_text
+from journal._format import packing, tables
 from journal._format.records import MIRROR_LEVEL, TIMERS_LEVEL, Header, MirrorRow
 from journal.errors import CorruptRecordError, JournalUnavailableError
 
-_MARK_KEY: Final = _storage.MIRROR_KEY + b"-mark"
-_NO_POSITION: Final = _storage.pack_u64(0)
+_MARK_KEY: Final = tables.MIRROR_KEY + b"-mark"
+_NO_POSITION: Final = packing.pack_u64(0)
 
 
 def exists(snapshot: Snapshot) -> bool:
     """Return whether the journal has a running or stopped mirror. A corrupt key never turns the mirror off."""
-    if snapshot.txn.get(_storage.MIRROR_KEY) is not None:
+    if snapshot.txn.get(tables.MIRROR_KEY) is not None:
         return True
     header = levels.read_header(snapshot)
     if header.level == TIMERS_LEVEL:
         # This level says nothing about a mirror. Unlike `get`, a search raises if corruption may be hiding a row.
-        return bool(snapshot.search([_storage.MIRROR_KEY, _MARK_KEY]))
+        return bool(snapshot.search([tables.MIRROR_KEY, _MARK_KEY]))
     return may_exist(header)
 
 
@@ -43,7 +44,7 @@ def read(snapshot: Snapshot) -> MirrorRow | None:
     """Return the setting, or `None` if the journal has neither a running nor a stopped mirror."""
     if not exists(snapshot):
         return None
-    row = _storage.Row(_storage.MIRROR_KEY, 0, value=_read_content(snapshot, _storage.MIRROR_KEY))
+    row = _storage.Row(tables.MIRROR_KEY, 0, value=_read_content(snapshot, tables.MIRROR_KEY))
     setting = _storage.decode_row(row, MirrorRow)
     if "\0" in setting.directory or "\0" in setting.journal:
         raise CorruptRecordError(None, "the journal's row about its mirror has an invalid path")
@@ -65,7 +66,7 @@ def _read_content(snapshot: Snapshot, key: bytes) -> bytes:
 
 def save(snapshot: Snapshot, row: MirrorRow) -> None:
     """Store the setting."""
-    snapshot.put(_storage.MIRROR_KEY, _NO_POSITION + _storage.encode(row))
+    snapshot.put(tables.MIRROR_KEY, _NO_POSITION + packing.encode(row))
 
 
 def save_mark(snapshot: Snapshot, mark: Mark) -> None:
@@ -81,7 +82,7 @@ def redo(snapshot: Snapshot, changes: Changes, mark: Mark) -> None:
 
 def forget(snapshot: Snapshot) -> None:
     """Delete both rows, if they exist, and remove the mirror from the journal's header."""
-    snapshot.delete(_storage.MIRROR_KEY)
+    snapshot.delete(tables.MIRROR_KEY)
     snapshot.delete(_MARK_KEY)
     header = levels.read_header(snapshot)
     if header.level == MIRROR_LEVEL:

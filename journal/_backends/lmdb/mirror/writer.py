@@ -19,7 +19,6 @@ from typing import Final
 import lmdb
 from msgspec.structs import replace
 
-from journal import _storage
 from journal._backends.lmdb import paths
 from journal._backends.lmdb.environment import Environment
 from journal._backends.lmdb.format import LOG_END
@@ -37,6 +36,7 @@ from journal._backends.lmdb.mirror.format import (
     corrupt,
 )
 from journal._backends.lmdb.reader import Snapshot
+from journal._format import packing, tables
 from journal._format.records import MirrorRow
 from journal._storage import SpaceClass
 from journal._support import processes
@@ -175,10 +175,10 @@ class MirrorWriter:
         boot_id, _ = processes.process_scope()
         lock_file = os.fstat(self._environment.descriptors[paths.WRITER_LOCK_FILE])
         group = f"{boot_id} {lock_file.st_dev} {lock_file.st_ino}"
-        mirror.lock(self._journal, _storage.digest(group.encode()))
+        mirror.lock(self._journal, packing.digest(group.encode()))
 
     def _append_with_base(self, snapshot: Snapshot, copy_bytes: int, *, switches: bool) -> None:
-        first_key = _storage.META if switches else self.row.next_key
+        first_key = tables.META if switches else self.row.next_key
         rows, next_key = _read_base(snapshot, first_key, copy_bytes)
         setting.save(snapshot, replace(self.row, next_key=next_key))
         rows.update(snapshot.changes or {})
