@@ -3,8 +3,8 @@
 import pathlib
 import re
 
-from journal._effects.ledger import IDEMPOTENT_ONLY, OPERATOR_ONLY, TRANSITIONS
-from journal._format.records import Guarantee, Phase
+from journal._base.format.records import Guarantee, Phase
+from journal._engine.effects.ledger import IDEMPOTENT_ONLY, OPERATOR_ONLY, TRANSITIONS
 from recovery.decisions import CASES, NEGATIVE_ANSWERS
 
 PAGE = pathlib.Path(__file__).parent / "internals" / "states.md"

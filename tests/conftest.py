@@ -80,7 +80,7 @@ def disk_path() -> Iterator[Path]:
 @pytest.fixture
 def long_reply_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let a wait with a short timeout finish its queries. By default, PostgreSQL gets only one more second."""
-    monkeypatch.setattr("journal._primitives.requests._REPLY_SECONDS", 60)
+    monkeypatch.setattr("journal._base.primitives.requests._REPLY_SECONDS", 60)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

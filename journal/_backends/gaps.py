@@ -8,8 +8,8 @@ from __future__ import annotations
 import time
 from typing import Final
 
-from journal._format.records import GAP_END_MIN, GapRecord, RestoredRow
-from journal._storage import Reader, SpaceClass, Write
+from journal._base.format.records import GAP_END_MIN, GapRecord, RestoredRow
+from journal._base.storage import Reader, SpaceClass, Write
 
 _GAP_END_MAX: Final = 8 * 10**15
 """The year 2223 in microseconds. It leaves room below 2**53, up to which JavaScript's numbers are exact."""

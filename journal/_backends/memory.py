@@ -13,11 +13,11 @@ from typing import Any, NoReturn, cast
 
 import msgspec
 
-from journal import _storage
 from journal._backends.rewrites import Rewrites, read_plan
-from journal._format.records import LogRecord, OperationRecord
-from journal._format.tables import INDEX_TABLES, STREAMS, index_changes, index_keys, superseded, tag_rows
-from journal._support.generics import Method
+from journal._base import storage
+from journal._base.format.records import LogRecord, OperationRecord
+from journal._base.format.tables import INDEX_TABLES, STREAMS, index_changes, index_keys, superseded, tag_rows
+from journal._base.support.generics import Method
 from journal.errors import JournalClosedError
 from journal.values import Finding
 
@@ -34,7 +34,7 @@ def _atomic(method: Method) -> Method:
     return cast("Method", locked)
 
 
-class MemoryStore(_storage.Store):
+class MemoryStore(storage.Store):
     """Implements `Store` and `Maintenance`, which document the methods."""
 
     location = ":memory:"
@@ -59,34 +59,34 @@ class MemoryStore(_storage.Store):
         return len(self._log)
 
     @_atomic
-    def get(self, keys: Sequence[bytes]) -> list[_storage.Row | None]:
+    def get(self, keys: Sequence[bytes]) -> list[storage.Row | None]:
         return [self._row(key) if key in self._rows else None for key in keys]
 
-    def peek(self, key: bytes) -> _storage.Row | None:
+    def peek(self, key: bytes) -> storage.Row | None:
         return self.get([key])[0]
 
     @_atomic
-    def scan(self, start: bytes, end: bytes, limit: int) -> list[_storage.Row]:
+    def scan(self, start: bytes, end: bytes, limit: int) -> list[storage.Row]:
         first = bisect.bisect_left(self._sorted_keys, start)
         rows = [self._row(key) for key in self._sorted_keys[first : first + limit] if key < end]
-        return _storage.LastPage(rows) if len(rows) < limit else rows
+        return storage.LastPage(rows) if len(rows) < limit else rows
 
     @_atomic
-    def scan_back(self, start: bytes, end: bytes, limit: int) -> list[_storage.Row]:
+    def scan_back(self, start: bytes, end: bytes, limit: int) -> list[storage.Row]:
         stop = bisect.bisect_left(self._sorted_keys, end)
         return [self._row(key) for key in reversed(self._sorted_keys[max(stop - limit, 0) : stop]) if key >= start]
 
     @_atomic
-    def read_log(self, after: int, limit: int) -> list[_storage.Row]:
-        return [_storage.Row(b"", *entry) for entry in islice(self._records(after), limit)]
+    def read_log(self, after: int, limit: int) -> list[storage.Row]:
+        return [storage.Row(b"", *entry) for entry in islice(self._records(after), limit)]
 
     @_atomic
-    def locate(self, ranges: Sequence[_storage.KeyRange], limit: int) -> list[dict[bytes, int]]:
+    def locate(self, ranges: Sequence[storage.KeyRange], limit: int) -> list[dict[bytes, int]]:
         return [{row.key: row.position for row in self.scan(start, end, limit)} for start, end in ranges]
 
     @_atomic
-    def read_records(self, positions: Sequence[int]) -> list[_storage.Row]:
-        return [_storage.Row(b"", *next(self._records(position - 1))) for position in positions]
+    def read_records(self, positions: Sequence[int]) -> list[storage.Row]:
+        return [storage.Row(b"", *next(self._records(position - 1))) for position in positions]
 
     def _records(self, after: int) -> Iterator[tuple[int, LogRecord]]:
         for index in range(after, len(self._log)):
@@ -96,23 +96,23 @@ class MemoryStore(_storage.Store):
     @_atomic
     def read_operations(
         self, stream: str | None, after: int, limit: int, *, may_omit: bool = False, may_skip: tuple[bytes, ...] = ()
-    ) -> _storage.OperationPage:
+    ) -> storage.OperationPage:
         positions = self._operations.get(stream, [])
         first = bisect.bisect_right(positions, after)
         page = positions[first : first + limit]
-        operations = [_storage.operation_json(position, self._log[position - 1]) for position in page]
-        return _storage.OperationPage(operations, max(page, default=after), first + limit >= len(positions))
+        operations = [storage.operation_json(position, self._log[position - 1]) for position in page]
+        return storage.OperationPage(operations, max(page, default=after), first + limit >= len(positions))
 
     @_atomic
-    def read_tagged(self, start: bytes, end: bytes, limit: int, backwards: bool) -> _storage.OperationPage:
+    def read_tagged(self, start: bytes, end: bytes, limit: int, backwards: bool) -> storage.OperationPage:
         rows = self.scan_back(start, end, limit) if backwards else self.scan(start, end, limit)
         positions = [int.from_bytes(row.key[-8:]) for row in rows]
         operations = [
-            _storage.operation_json(position, record)
+            storage.operation_json(position, record)
             for position in sorted(positions)
             if isinstance(record := self._log[position - 1], OperationRecord)
         ]
-        return _storage.OperationPage(operations, positions[-1] if rows else 0, len(rows) < limit)
+        return storage.OperationPage(operations, positions[-1] if rows else 0, len(rows) < limit)
 
     @_atomic
     def last_operation(self, stream: str, through: int, skip: int = 0) -> int:
@@ -120,20 +120,20 @@ class MemoryStore(_storage.Store):
         count = bisect.bisect_right(positions, through) - skip
         return positions[count - 1] if count > 0 else 0
 
-    def commit(self, take: Callable[[], Sequence[_storage.Pending]], deadline: float) -> None:
+    def commit(self, take: Callable[[], Sequence[storage.Pending]], deadline: float) -> None:
         cache: dict[Any, Any] = {}
         for pending in take():
             request = pending.request
             try:
-                write = request.decide(self, cache) if isinstance(request, _storage.Decision) else request
+                write = request.decide(self, cache) if isinstance(request, storage.Decision) else request
             except BaseException as error:  # noqa: BLE001 - raised by the caller that asked for this write
                 pending.result = error
             else:
                 pending.result = self._apply(write)
 
     @_atomic
-    def _apply(self, write: _storage.Write) -> _storage.Receipt | _storage.Conflict:
-        conflict = _storage.Conflict.of(write, self.get(list(write.guards)))
+    def _apply(self, write: storage.Write) -> storage.Receipt | storage.Conflict:
+        conflict = storage.Conflict.of(write, self.get(list(write.guards)))
         if conflict.failed(write.guards):
             return conflict
         first = len(self._log) + 1
@@ -148,7 +148,7 @@ class MemoryStore(_storage.Store):
                 self._put(key, position, b"")
         if write.rewrites:
             self._rewrite(write.rewrites)
-        return _storage.Receipt(write, first, sequences)
+        return storage.Receipt(write, first, sequences)
 
     def _rewrite(self, rewrites: Rewrites) -> None:
         plan = read_plan(self, rewrites, len(self._log))
@@ -182,12 +182,12 @@ class MemoryStore(_storage.Store):
                 self._put(key, row[0], row[1] or None)
         return sequences
 
-    def _row(self, key: bytes) -> _storage.Row:
+    def _row(self, key: bytes) -> storage.Row:
         position, value = self._rows[key]
         return (
-            _storage.Row(key, position, self._log[position - 1])
+            storage.Row(key, position, self._log[position - 1])
             if value is None
-            else _storage.Row(key, position, None, value)
+            else storage.Row(key, position, None, value)
         )
 
     def _put(self, key: bytes, position: int, value: bytes | None = None) -> None:
@@ -199,16 +199,16 @@ class MemoryStore(_storage.Store):
         if self._rows.pop(key, None):
             del self._sorted_keys[bisect.bisect_left(self._sorted_keys, key)]
 
-    def owner_status(self, owner: int) -> _storage.OwnerStatus | None:
-        return _storage.OwnerStatus(os.getpid()) if owner == self.owner else None
+    def owner_status(self, owner: int) -> storage.OwnerStatus | None:
+        return storage.OwnerStatus(os.getpid()) if owner == self.owner else None
 
     def close(self, *, linger: bool = False) -> None:
-        self.closed_reason = _storage.CLOSED
+        self.closed_reason = storage.CLOSED
 
     @_atomic
     def count(self, prefix: bytes) -> int:
         keys = self._sorted_keys
-        return bisect.bisect_left(keys, _storage.prefix_end(prefix)) - bisect.bisect_left(keys, prefix)
+        return bisect.bisect_left(keys, storage.prefix_end(prefix)) - bisect.bisect_left(keys, prefix)
 
     def sizes(self) -> tuple[int, int, int]:
         return 0, 0, 0

@@ -12,9 +12,9 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
-from journal._format.records import LogRecord, PrunedRecord
-from journal._format.tables import index_keys
-from journal._storage import Reader
+from journal._base.format.records import LogRecord, PrunedRecord
+from journal._base.format.tables import index_keys
+from journal._base.storage import Reader
 
 Rewrites = Sequence[tuple[int, LogRecord]]
 

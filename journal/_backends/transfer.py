@@ -23,10 +23,10 @@ from typing import Final, Protocol
 from msgspec.structs import replace
 
 from journal._backends.verify import INCOMPLETE, PAGE_ROWS, LogItem
-from journal._format.packing import digest
-from journal._format.records import Header, MoveRow
-from journal._format.tables import DATA_TABLES, INDEX_TABLES, META, MOVE_KEY
-from journal._storage import Reader, Row, checked, count_records, prefix_end
+from journal._base.format.packing import digest
+from journal._base.format.records import Header, MoveRow
+from journal._base.format.tables import DATA_TABLES, INDEX_TABLES, META, MOVE_KEY
+from journal._base.storage import Reader, Row, checked, count_records, prefix_end
 from journal.errors import CorruptRecordError, JournalError, JournalUnavailableError
 from journal.values import Finding
 

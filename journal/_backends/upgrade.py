@@ -12,9 +12,9 @@ from __future__ import annotations
 import contextlib
 from typing import Final, Protocol
 
-from journal._format.records import FORMAT_VERSION
-from journal._format.tables import RESERVED_TABLES
-from journal._storage import Reader
+from journal._base.format.records import FORMAT_VERSION
+from journal._base.format.tables import RESERVED_TABLES
+from journal._base.storage import Reader
 from journal.errors import CorruptRecordError, JournalBusyError, UnsupportedFormatError
 
 WITH_JOBS: Final = "one that was used by App, which this version no longer has"

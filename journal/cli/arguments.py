@@ -11,7 +11,7 @@ from typing import Annotated, Final
 import typer
 
 from journal import Journal, Key
-from journal._codec.text import format_key, shell_word
+from journal._base.codec.text import format_key, shell_word
 from journal.cli.exits import fail
 from journal.cli.output import warn
 

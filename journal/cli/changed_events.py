@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from journal._codec.payloads import decode_json
-from journal._effects.after_restore.changes import find_changed_events
-from journal._format.tables import GAPS
-from journal._log.reading import Scan
-from journal._storage import Store, checked, scan_all
+from journal._base.codec.payloads import decode_json
+from journal._base.format.tables import GAPS
+from journal._base.storage import Store, checked, scan_all
+from journal._engine.effects.after_restore.changes import find_changed_events
+from journal._engine.log.reading import Scan
 from journal.cli.output import format_excerpt, print_line, print_report
 from journal.values import Committed
 

@@ -7,8 +7,8 @@ from typing import Annotated
 
 import typer
 
-from journal._codec.text import format_key
-from journal._operator.reports.holds import Loss, describe_kind
+from journal._base.codec.text import format_key
+from journal._ops.reports.holds import Loss, describe_kind
 from journal.cli import change_options
 from journal.cli.arguments import AsJson, parse_name
 from journal.cli.location import JournalPath, shell_location

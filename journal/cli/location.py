@@ -9,8 +9,8 @@ from typing import Annotated, Any
 
 import typer
 
-from journal._codec.text import shell_text
-from journal._runtime.paths import check_directory, import_postgres, is_postgres_url
+from journal._base.codec.text import shell_text
+from journal._engine.runtime.paths import check_directory, import_postgres, is_postgres_url
 from journal.cli.exits import fail, handle_errors
 
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TextIO
 
-from journal._support import files
+from journal._base.support import files
 
 
 @dataclass(eq=False)

@@ -10,9 +10,9 @@ from typing import Any, Final
 
 import msgspec
 
-from journal._codec.text import format_duration, truncate
-from journal._support.escaping import escape
-from journal._support.generics import T
+from journal._base.codec.text import format_duration, truncate
+from journal._base.support.escaping import escape
+from journal._base.support.generics import T
 from journal.cli.tables import Row, print_table
 
 _VALUE_CHARS_MAX: Final = 5_000

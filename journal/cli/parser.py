@@ -9,7 +9,7 @@ from typing import Any, Final
 import typer
 from typer.core import TyperCommand, TyperGroup, TyperOption
 
-from journal._runtime.paths import is_postgres_url
+from journal._engine.runtime.paths import is_postgres_url
 from journal.cli.exits import fail
 
 _DASHES: Final = r"\-\N{HYPHEN}-\N{HORIZONTAL BAR}\N{MINUS SIGN}\N{FULLWIDTH HYPHEN-MINUS}"

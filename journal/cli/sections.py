@@ -11,7 +11,7 @@ import sys
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from journal._support.escaping import escape
+from journal._base.support.escaping import escape
 from journal.cli.tables import INDENT, Prose, wrap
 
 Facts = Mapping[str, str | None]

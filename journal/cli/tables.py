@@ -17,7 +17,7 @@ from rich.cells import cell_len
 from rich.console import Console
 from rich.text import Text
 
-from journal._support.escaping import escape
+from journal._base.support.escaping import escape
 
 Row = dict[str, object]
 """The cells of a row by their column names. Only `Prose`, `Excerpt` and `ListCell` are ever split."""

@@ -6,8 +6,8 @@ from typing import Annotated, Any
 
 import typer
 
-from journal._codec.text import format_count, format_key, format_second, one_line
-from journal._operator.reports import timers as timer_reports
+from journal._base.codec.text import format_count, format_key, format_second, one_line
+from journal._ops.reports import timers as timer_reports
 from journal.admin import TimerStatus
 from journal.cli import change_options, opening
 from journal.cli.arguments import AsJson, parse_name

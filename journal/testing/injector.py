@@ -18,7 +18,7 @@ import msgspec
 
 import journal
 import recovery
-from journal._support import process_groups, processes
+from journal._base.support import process_groups, processes
 from journal.errors import StoredKey
 from journal.testing.instrumentation import step_name, watch_log, watch_steps
 

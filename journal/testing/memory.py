@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from journal._support import files
+from journal._base.support import files
 
 _TMPFS: Final = "/dev/shm"  # noqa: S108 - only used through mkdtemp
 TRIAL_DIRECTORY: Final = "JOURNAL_TESTING_DIRECTORY"

@@ -10,8 +10,8 @@ from typing import NoReturn
 
 import msgspec
 
-from journal._support import process_groups
-from journal._support.redaction import LIBRARY_DIRECTORY
+from journal._base.support import process_groups
+from journal._base.support.redaction import LIBRARY_DIRECTORY
 from journal.testing.memory import temporary_directory
 
 Write = Callable[[str], None]

@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import Any, ClassVar, Final, Protocol, runtime_checkable
 
 from journal import Key, NotPerformed
-from journal._codec.keys import decode_key, encode_key
-from journal._runtime.singleflight import enclosing_calls
-from journal._support import process_groups
+from journal._base.codec.keys import decode_key, encode_key
+from journal._base.support import process_groups
+from journal._engine.runtime.singleflight import enclosing_calls
 from journal.testing.clock import is_duration
 from journal.testing.memory import TRIAL_DIRECTORY, memory_directory
 

@@ -16,7 +16,7 @@ import structlog
 
 import journal
 from journal import EffectUnresolvedError, NotPerformed
-from journal._audit.log_reader import EVENTS
+from journal._ops.audit.log_reader import EVENTS
 from tests.support.cli import LogFile, audit_findings, fill, json_logger, log_line, not_found, run, run_json
 from tests.support.operators import BY
 

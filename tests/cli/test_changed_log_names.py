@@ -9,7 +9,7 @@ import pytest
 
 import journal
 from journal import Journal
-from journal._runtime import opening
+from journal._engine.runtime import opening
 from journal.errors import JournalBusyError
 from tests.support.cli import json_logger, run
 

@@ -16,8 +16,8 @@ import pytest
 
 import journal
 from journal import Key
-from journal._codec.text import format_key
-from journal._format.tables import CURSORS, EPOCHS
+from journal._base.codec.text import format_key
+from journal._base.format.tables import CURSORS, EPOCHS
 from journal.cli.arguments import parse_key
 from tests.support.cli import TUPLE_LIKE_KEY, log_line, not_found, run, run_json
 from tests.support.lmdb_files import flip, read_rows

@@ -7,8 +7,8 @@ from uuid import UUID
 import pytest
 
 import journal
-from journal._codec.keys import encode_key
-from journal._format.tables import EFFECTS
+from journal._base.codec.keys import encode_key
+from journal._base.format.tables import EFFECTS
 from tests.support.cli import run, run_json
 from tests.support.lmdb_files import flip, read_rows
 from tests.support.stubs import Stub

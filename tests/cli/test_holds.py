@@ -140,7 +140,7 @@ def test_status_says_when_its_list_is_cut(live: Journal, monkeypatch: pytest.Mon
     assert (short.count("order-"), "only the oldest are listed" in short) == (10, True)
     assert run("status", "copy", "--full").stdout.count("order-") == 12
 
-    monkeypatch.setattr("journal._operator.reports.holds.CHECKED_MAX", 5)
+    monkeypatch.setattr("journal._ops.reports.holds.CHECKED_MAX", 5)
     with journal.open("copy") as j:
         for number in range(11):
             j.append(f"order-{number}", 1, op_id="1")

@@ -11,7 +11,7 @@ import pytest
 
 import journal
 from journal._backends.lmdb import store as lmdb_store
-from journal._runtime import locations
+from journal._ops import locations
 from journal.errors import JournalUnavailableError
 from tests.support.cli import advised_command, run, run_json
 

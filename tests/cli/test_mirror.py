@@ -16,7 +16,7 @@ import pytest
 import journal
 from journal._backends.lmdb import locking
 from journal._backends.lmdb.mirror import writer
-from journal._support import files, system
+from journal._base.support import files, system
 from journal.errors import (
     CorruptRecordError,
     JournalBusyError,

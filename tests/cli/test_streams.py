@@ -34,7 +34,7 @@ def test_log_follows_one_stream(postgres_url: str, monkeypatch: pytest.MonkeyPat
         return wait(self, after)
 
     monkeypatch.setattr(journal.Journal, "_wait", append_while_waiting)
-    monkeypatch.setattr("journal._support.signals.exit_on_broken_pipe", lambda: None)
+    monkeypatch.setattr("journal._base.support.signals.exit_on_broken_pipe", lambda: None)
     with journal.open(postgres_url, create=True) as j:
         j.append_all("ann", [("a", 1), ("b", 2)])
         printed = run_json("log", postgres_url, "--stream", "ann", "--last", 1, "--follow", "--limit", 2)

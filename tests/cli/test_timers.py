@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 import journal
-from journal._format.tables import PENDING_TIMERS, TIMER_LISTS
-from journal._storage import scan_all
+from journal._base.format.tables import PENDING_TIMERS, TIMER_LISTS
+from journal._base.storage import scan_all
 from tests.support.cli import json_logger, printed_command, run, run_json
 from tests.support.rows import commit
 from tests.support.timer_incidents import HOSTILE_NAMES, failing_timers, open_in_the_past, set_expiry

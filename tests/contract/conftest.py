@@ -9,7 +9,7 @@ import pytest
 
 import journal
 from journal import Journal
-from journal._support import system
+from journal._base.support import system
 from tests.conftest import is_default_run
 from tests.support.async_adapter import AsyncFacade
 from tests.support.forced_mirror import force_mirrors

@@ -11,7 +11,7 @@ import pytest
 
 import journal
 from journal import Accepted, AsyncJournal, Committed, EffectUnresolvedError, Intent, Uncertain
-from journal._runtime.async_driver import AsyncDriver
+from journal._engine.runtime.async_driver import AsyncDriver
 from journal.errors import EffectInFlightError, JournalClosedError
 from tests.support.journals import wait_for_waiters
 from tests.support.peer import Peer

@@ -10,12 +10,8 @@ from unittest import mock
 import pytest
 
 import journal
-from journal import (
-    Accepted,
-    AsyncJournal,
-    Intent,
-)
-from journal._runtime.threads import ThreadCall, ThreadPool
+from journal import Accepted, AsyncJournal, Intent
+from journal._engine.runtime.threads import ThreadCall, ThreadPool
 from journal.errors import JournalUnavailableError
 from tests.support.platforms import needs_signals
 from tests.support.stubs import RecordingLogger, unused
@@ -157,7 +153,7 @@ def test_effect_cancelled_while_waiting_for_the_writer_starts_nothing(path: Path
 def test_failure_of_a_commit_is_logged_after_its_cancelled_caller_has_left(
     postgres_url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("journal._runtime.async_driver._CANCEL_SECONDS", 0)
+    monkeypatch.setattr("journal._engine.runtime.async_driver._CANCEL_SECONDS", 0)
     logger = RecordingLogger()
     server = BlockingStub(JournalUnavailableError(postgres_url, "no reply"))
 

@@ -53,7 +53,7 @@ def test_fork_during_commits_does_not_deadlock(start_peer: Callable[..., Peer]) 
 def test_forked_child_leaves_a_consumer_block_without_waiting(path: Path) -> None:
     program = """if True:
         import journal, os, signal, sys, warnings
-        from journal._consumers import control
+        from journal._engine.consumers import control
 
         control._STOP_SECONDS = 3600
         warnings.filterwarnings("ignore", ".*multi-threaded", DeprecationWarning)

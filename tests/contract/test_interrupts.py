@@ -16,11 +16,11 @@ import pytest
 import journal
 from journal import Accepted, Reducer
 from journal._backends.lmdb import environment, locking, store, writer
-from journal._codec import payloads
-from journal._effects import protocol
-from journal._log import append, checks, hooks, snapshots
-from journal._runtime import group_commit, singleflight, sync_driver
-from journal._storage import Decision, Pending, Write
+from journal._base.codec import payloads
+from journal._base.storage import Decision, Pending, Write
+from journal._engine.effects import protocol
+from journal._engine.log import append, checks, hooks, snapshots
+from journal._engine.runtime import group_commit, singleflight, sync_driver
 from tests.support.interrupts import InterruptAt, interrupt_each_line
 from tests.support.stubs import unused
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, wait_until

@@ -10,9 +10,9 @@ import pytest
 
 import journal
 from journal import Committed, Execute, Journal, Transaction
-from journal._format.packing import encode, pack_u64
-from journal._format.tables import OUTBOX
-from journal._log import outbox
+from journal._base.format.packing import encode, pack_u64
+from journal._base.format.tables import OUTBOX
+from journal._engine.log import outbox
 from journal.testing import ManualClock
 from tests.support.rows import commit
 from tests.support.stubs import RecordingLogger

@@ -11,8 +11,8 @@ import pytest
 
 import journal
 from journal import Accepted, Committed, EffectUnresolvedError, Intent, Journal, NotPerformed, Retry
-from journal._log.cursors import read_row
-from journal._support import files
+from journal._base.support import files
+from journal._engine.log.cursors import read_row
 from journal.errors import JournalUnavailableError
 from tests.support import cli
 from tests.support.journals import leave_open, phases
@@ -28,8 +28,8 @@ ONCE = Retry(stuck_after=1)
 
 @pytest.fixture(autouse=True)
 def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._runtime.background_writes._RETRY_SECONDS", 0.01)
-    monkeypatch.setattr("journal._consumers.loop._OUTAGE_SECONDS", 0.01)
+    monkeypatch.setattr("journal._engine.runtime.background_writes._RETRY_SECONDS", 0.01)
+    monkeypatch.setattr("journal._engine.consumers.loop._OUTAGE_SECONDS", 0.01)
 
 
 @pytest.fixture

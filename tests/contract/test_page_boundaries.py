@@ -14,8 +14,8 @@ from msgspec import Struct
 import journal
 from journal import Committed, Intent, Journal, Reducer, Tag
 from journal._backends import transfer
-from journal._consumers.events.unfinished_effects import _records_between
-from journal._runtime.locations import move
+from journal._engine.consumers.events.unfinished_effects import _records_between
+from journal._ops.locations import move
 from tests.support.journals import accept, leave_open, sum_reducer
 from tests.support.small_pages import NAMES
 from tests.support.stubs import Clock
@@ -130,7 +130,7 @@ def test_effects_are_forgotten_although_each_record_fills_a_page(
     for event in j.read():
         accept(j, event.effect_key("send"), proof="x" * 1_000)
         accept(j, event.effect_key("bill"), proof="x" * 1_000)
-    monkeypatch.setattr("journal._storage.PAGE_BYTES_MAX", 1_000)
+    monkeypatch.setattr("journal._base.storage.PAGE_BYTES_MAX", 1_000)
 
     assert forget_orders(j, clock) == len(NAMES)
     assert list(j.effects()) == []
@@ -192,7 +192,7 @@ def test_restored_backup_has_every_row(j: Journal, tmp_path: Path, monkeypatch: 
         j.save_cursor(name, 1)
 
     j.store.backup(tmp_path / "backup")
-    monkeypatch.setattr("journal._storage.PAGE_BYTES_MAX", 4_096)
+    monkeypatch.setattr("journal._base.storage.PAGE_BYTES_MAX", 4_096)
     journal.restore(tmp_path / "backup", tmp_path / "restored")
 
     with journal.open(tmp_path / "restored") as restored:
@@ -203,7 +203,7 @@ def test_restored_backup_has_every_row(j: Journal, tmp_path: Path, monkeypatch: 
 @pytest.mark.not_on("win32", reason="Windows has no mirror")
 @pytest.mark.no_mirror(reason="it starts its own")
 def test_restored_mirror_has_every_row(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._storage.PAGE_BYTES_MAX", 500)
+    monkeypatch.setattr("journal._base.storage.PAGE_BYTES_MAX", 500)
     mirror = tmp_path / "mirror"
     mirror.mkdir()
     with journal.open(tmp_path / "live", mirror=mirror, create=True) as j:
@@ -275,7 +275,7 @@ def test_reader_is_behind_if_an_event_follows_pages_of_other_records(j: Journal)
 def test_events_are_forgotten_although_each_is_too_large_for_a_batch(
     j: Journal, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("journal._retention.deletion.WEIGHT_MAX", 0)
+    monkeypatch.setattr("journal._ops.retention.deletion.WEIGHT_MAX", 0)
     place_orders(j)
     for event in list(j.read()):
         accept(j, event.effect_key("mail"))

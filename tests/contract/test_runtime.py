@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 import journal
 from journal import Accepted, EffectUnresolvedError, Journal, Settled
-from journal._runtime.threads import Wakeup
-from journal._storage import Pending, Write
+from journal._base.storage import Pending, Write
+from journal._engine.runtime.threads import Wakeup
 from journal.errors import EffectConflictError, EffectInFlightError
 from tests.support.journals import accept, leave_open, phases
 from tests.support.stubs import Boom, Clock, RecordingLogger, Stub, unused

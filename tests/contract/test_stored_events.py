@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 import journal
 from journal import Committed, Envelope, Reducer
-from journal._codec.payloads import Codec
+from journal._base.codec.payloads import Codec
 
 EVENT = Committed("orders", sequence=1, position=3, op_id="1", actor="ann", at_ns=9, data=5)
 

@@ -8,7 +8,7 @@ import msgspec
 
 import journal
 from journal import Journal
-from journal._codec.payloads import Codec
+from journal._base.codec.payloads import Codec
 
 ATTEMPT = journal.Attempt("charge", 1, "0" * 32)
 

@@ -10,8 +10,8 @@ import pytest
 
 import journal
 from journal import Accepted, Committed, EffectUnresolvedError, Envelope, Intent, Journal, NotPerformed, RetryAfter
-from journal._codec.payloads import Codec
-from journal._support.times import to_nanoseconds
+from journal._base.codec.payloads import Codec
+from journal._base.support.times import to_nanoseconds
 from journal.errors import EffectConflictError
 from tests.support.journals import leave_open
 from tests.support.stubs import Clock, RecordingLogger, Stub, unused

@@ -9,7 +9,7 @@ import psycopg
 import pytest
 
 import journal
-from journal._runtime import type_check
+from journal._engine.runtime import type_check
 from tests.support.interpreter import Interpreter
 from tests.support.models import struct
 from tests.support.postgres import connect

@@ -10,7 +10,7 @@ import pytest
 
 import journal
 from journal import Intent, Journal, Retry, RetryAfter, Transaction
-from journal._codec.payloads import Codec
+from journal._base.codec.payloads import Codec
 from journal.contrib import sql
 from journal.testing import ManualClock, pass_time
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import journal
-from journal._runtime.paths import is_postgres_url
+from journal._engine.runtime.paths import is_postgres_url
 from tests.conftest import ROOT
 from tests.support.interpreter import Interpreter
 from tests.support.postgres import sql
@@ -52,7 +52,7 @@ def later_version(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Interpre
     source = tmp_path_factory.mktemp("later")
     for package in ("journal", "recovery"):
         shutil.copytree(ROOT / package, source / package)
-    file = source / "journal" / "_format" / "records.py"
+    file = source / "journal" / "_base" / "format" / "records.py"
     module = ast.parse(file.read_text("utf-8"))
     for node in module.body:
         if isinstance(node, ast.ClassDef) and "Stored" in map(ast.unparse, node.bases):

@@ -1,4 +1,4 @@
-"""The order that `journal._runtime.group_commit` promises, for each kind of write."""
+"""The order that `journal._engine.runtime.group_commit` promises, for each kind of write."""
 
 import asyncio
 import itertools
@@ -11,11 +11,11 @@ import pytest
 
 import journal
 from journal import Journal
-from journal._codec.keys import encode_key
-from journal._format.records import StepRecord
-from journal._format.tables import STEPS
-from journal._runtime.group_commit import GroupCommit, LoopCommits, _Waiter
-from journal._storage import Decision, Pending, Reader, Receipt, Write
+from journal._base.codec.keys import encode_key
+from journal._base.format.records import StepRecord
+from journal._base.format.tables import STEPS
+from journal._base.storage import Decision, Pending, Reader, Receipt, Write
+from journal._engine.runtime.group_commit import GroupCommit, LoopCommits, _Waiter
 
 KINDS = ["write", "decision"]
 

@@ -12,8 +12,8 @@ import pytest
 from msgspec.structs import replace
 
 import journal
-from journal._format.packing import digest, encode, pack_u64
-from journal._format.records import (
+from journal._base.format.packing import digest, encode, pack_u64
+from journal._base.format.records import (
     ACCEPTED,
     AT_MOST_ONCE,
     FAILED,
@@ -27,8 +27,8 @@ from journal._format.records import (
     StepRecord,
     StoredEffectEvent,
 )
-from journal._format.tables import CURSORS, EFFECTS, OPEN, PRUNED, STEPS, STREAMS, identity_key, index_keys
-from journal._storage import (
+from journal._base.format.tables import CURSORS, EFFECTS, OPEN, PRUNED, STEPS, STREAMS, identity_key, index_keys
+from journal._base.storage import (
     EMPTY_STREAM,
     PAGE_BYTES_MAX,
     Conflict,

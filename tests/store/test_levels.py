@@ -10,9 +10,9 @@ import pytest
 
 import journal
 from journal._backends.lmdb import owners
-from journal._format.records import LEVEL
-from journal._runtime.locations import migrate, move
-from journal._runtime.paths import import_postgres, is_postgres_url
+from journal._base.format.records import LEVEL
+from journal._engine.runtime.paths import import_postgres, is_postgres_url
+from journal._ops.locations import migrate, move
 from journal.errors import JournalClosedError, UnsupportedFormatError
 from tests.support.interpreter import Interpreter
 from tests.support.postgres import connect, sql
@@ -22,8 +22,8 @@ RAISE_LOCAL_LEVEL = """
 from msgspec.structs import replace
 from journal._backends.lmdb.format import HEADER_KEY
 from journal._backends.lmdb.store import LmdbStore
-from journal._format.records import LEVEL
-from journal._storage import encode
+from journal._base.format.records import LEVEL
+from journal._base.storage import encode
 
 store = LmdbStore(location)
 header = encode(replace(store.header, level=LEVEL + 1))

@@ -14,11 +14,11 @@ import msgspec
 import pytest
 
 import journal
-from journal._format.packing import digest
-from journal._format.records import CompactionRecord, SubmissionRecord
-from journal._format.tables import CURSORS, META, RESTORED_KEY
-from journal._log.tag_declarations import DeclaredTag
-from journal._runtime.paths import is_postgres_url
+from journal._base.format.packing import digest
+from journal._base.format.records import CompactionRecord, SubmissionRecord
+from journal._base.format.tables import CURSORS, META, RESTORED_KEY
+from journal._engine.log.tag_declarations import DeclaredTag
+from journal._engine.runtime.paths import is_postgres_url
 from journal.errors import IdentityConflictError, UnsupportedFormatError
 from tests.support import cli, models, rows
 from tests.support.golden import DATA
@@ -122,7 +122,7 @@ def test_stored_payload_with_outer_spaces_is_verified_and_copied(
 ) -> None:
     with journal.open(tmp_path / "journal", create=True) as j:
         with monkeypatch.context() as patch:
-            patch.setattr("journal._log.append.encode_operation", lambda *_: (b" [1,false,1] \n", [1, False, 1]))
+            patch.setattr("journal._engine.log.append.encode_operation", lambda *_: (b" [1,false,1] \n", [1, False, 1]))
             j.append_all("numbers", [("1", [1, False, 1])])
         assert b" [1,false,1] \n" in (tmp_path / "journal" / "data.mdb").read_bytes()
 
@@ -204,7 +204,7 @@ def test_erased_id_stays_refused_if_its_record_marks_only_the_state(
     shop.j.append("orders", Placed(), op_id="1")
     shop.j.store.compact("orders", shop.j.head())
     with monkeypatch.context() as patch:
-        patch.setattr("journal._retention.erasure.CompactionRecord", lambda *fields, **_: CompactionRecord(*fields))
+        patch.setattr("journal._ops.retention.erasure.CompactionRecord", lambda *fields, **_: CompactionRecord(*fields))
         shop.j.admin.erase_stream("orders", actor="ann", reason="asked")
     shop.j.store.reset("orders")
 

@@ -10,10 +10,10 @@ import pytest
 import journal
 from journal._backends.lmdb.headroom import Headroom
 from journal._backends.lmdb.store import LmdbStore
-from journal._format.records import LEVEL
-from journal._format.tables import MIRROR_KEY
-from journal._runtime.locations import init, migrate, move
-from journal._runtime.paths import import_postgres, is_postgres_url
+from journal._base.format.records import LEVEL
+from journal._base.format.tables import MIRROR_KEY
+from journal._engine.runtime.paths import import_postgres, is_postgres_url
+from journal._ops.locations import init, migrate, move
 from journal.errors import CorruptRecordError, JournalBusyError, JournalFullError, UnsupportedFormatError
 from tests.support.cli import run
 from tests.support.interpreter import Interpreter, InterpreterError

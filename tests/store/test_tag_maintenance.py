@@ -11,8 +11,8 @@ import pytest
 import journal
 from journal import Journal, Tag
 from journal._backends.lmdb.format import with_checksum
-from journal._format.packing import pack_u64
-from journal._format.tables import DATA_TABLES, TAG_COMPLETE, TAG_MARKS, TAG_NEEDS, tag_value_key
+from journal._base.format.packing import pack_u64
+from journal._base.format.tables import DATA_TABLES, TAG_COMPLETE, TAG_MARKS, TAG_NEEDS, tag_value_key
 from journal.errors import CorruptRecordError
 from tests.support.cli import audit_findings, json_logger, run, run_json
 from tests.support.lmdb_files import flip, read_rows, write_rows

@@ -9,12 +9,12 @@ import pytest
 
 import journal
 from journal import Journal
-from journal._codec.keys import encode_key
-from journal._codec.payloads import decode_json
-from journal._format.packing import digest, pack_u64
-from journal._format.records import OperationRecord, PrunedRecord, StepRecord
-from journal._format.tables import STREAMS, tag_value_key
-from journal._storage import PAGE_BYTES_MAX, Conflict, Decision, OperationPage, Pending, Reader, Receipt, Write
+from journal._base.codec.keys import encode_key
+from journal._base.codec.payloads import decode_json
+from journal._base.format.packing import digest, pack_u64
+from journal._base.format.records import OperationRecord, PrunedRecord, StepRecord
+from journal._base.format.tables import STREAMS, tag_value_key
+from journal._base.storage import PAGE_BYTES_MAX, Conflict, Decision, OperationPage, Pending, Reader, Receipt, Write
 from tests.support.threads import TIMEOUT_SECONDS
 
 RED, BLUE = tag_value_key("colour", "red"), tag_value_key("colour", "blue")

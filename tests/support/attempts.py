@@ -1,7 +1,7 @@
 """What a simulated provider needs to know about an attempt, beyond `current_attempt()`."""
 
-from journal._format.records import StoredEffectEvent
-from journal._runtime.singleflight import current_scope
+from journal._base.format.records import StoredEffectEvent
+from journal._engine.runtime.singleflight import current_scope
 
 
 def current_entry() -> StoredEffectEvent:

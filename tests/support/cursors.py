@@ -7,8 +7,8 @@ from functools import partial
 import pytest
 
 from journal import Committed, Intent, Journal
-from journal._log.cursors import cursor_key, read_cursors
-from journal._storage import Write
+from journal._base.storage import Write
+from journal._engine.log.cursors import cursor_key, read_cursors
 from journal.errors import InvalidCursorError
 from tests.support.async_adapter import blocking
 from tests.support.stubs import unused

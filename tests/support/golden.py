@@ -10,8 +10,8 @@ import msgspec
 
 import journal
 from journal._backends.lmdb import owners
-from journal._format.records import FORMAT_VERSION, OwnerRow
-from journal._format.tables import IDENTITIES, STEPS, TAG_NEEDS, TAGS
+from journal._base.format.records import FORMAT_VERSION, OwnerRow
+from journal._base.format.tables import IDENTITIES, STEPS, TAG_NEEDS, TAGS
 from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain
 from tests.support.lmdb_files import read_rows
 from tests.support.stubs import START, RecordingLogger

@@ -13,11 +13,11 @@ from msgspec.structs import replace
 
 import journal
 from journal import Committed, Intent, Journal, Key, NotPerformed
-from journal._codec.keys import encode_key
-from journal._effects.ledger import read_effect
-from journal._effects.reading import read_events
-from journal._format.records import LATE, VIA_RUN
-from journal._storage import Write
+from journal._base.codec.keys import encode_key
+from journal._base.format.records import LATE, VIA_RUN
+from journal._base.storage import Write
+from journal._engine.effects.ledger import read_effect
+from journal._engine.effects.reading import read_events
 from journal.admin import Admin
 from journal.testing import ManualClock
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from journal._support import locks
+from journal._base.support import locks
 from tests.support.threads import wait_until
 
 

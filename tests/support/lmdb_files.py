@@ -11,10 +11,10 @@ from typing import Any
 import lmdb
 
 from journal._backends.lmdb.store import LmdbStore
-from journal._codec.keys import encode_key
-from journal._format.records import StepRecord
-from journal._format.tables import STEPS
-from journal._storage import Decision, Pending, SpaceClass, Write
+from journal._base.codec.keys import encode_key
+from journal._base.format.records import StepRecord
+from journal._base.format.tables import STEPS
+from journal._base.storage import Decision, Pending, SpaceClass, Write
 from tests.support.threads import TIMEOUT_SECONDS
 
 OpenStore = Callable[..., LmdbStore]

@@ -5,8 +5,8 @@ from typing import Any
 
 import msgspec
 
-from journal._format.packing import pack_u64
-from journal._format.tables import OUTBOX
+from journal._base.format.packing import pack_u64
+from journal._base.format.tables import OUTBOX
 
 _DEFAULTS = {
     "stream": "work",

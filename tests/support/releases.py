@@ -11,7 +11,7 @@ from typing import Any
 from zipfile import ZIP_DEFLATED, ZipFile, ZipInfo
 
 import journal
-from journal._runtime import locations
+from journal._ops import locations
 from journal.testing import ManualClock
 from tests.support import postgres
 

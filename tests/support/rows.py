@@ -4,12 +4,12 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from journal._format.packing import encode
-from journal._format.records import SnapshotRow
-from journal._format.tables import SNAPSHOTS
-from journal._log.snapshots import read_snapshot
-from journal._log.streams import read_epoch
-from journal._storage import Pending, Receipt, Write
+from journal._base.format.packing import encode
+from journal._base.format.records import SnapshotRow
+from journal._base.format.tables import SNAPSHOTS
+from journal._base.storage import Pending, Receipt, Write
+from journal._engine.log.snapshots import read_snapshot
+from journal._engine.log.streams import read_epoch
 from tests.support.threads import TIMEOUT_SECONDS
 
 

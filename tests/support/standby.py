@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from journal._storage import Conflict, Receipt, Write
+from journal._base.storage import Conflict, Receipt, Write
 
 _CONTENTS = ("_log", "_rows", "_sorted_keys", "_operations")
 

@@ -13,7 +13,7 @@ import pytest
 
 from docs.examples.tags import courses, invoices, prices, tokens, usernames
 from journal import Journal, Refused, Transaction
-from journal._commands.execution import _CommandAttempt
+from journal._engine.commands.execution import _CommandAttempt
 
 OPTIONS: dict[str, Any] = {
     "events": courses.Event | usernames.Event | invoices.Event | prices.Event | tokens.Event,

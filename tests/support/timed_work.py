@@ -6,18 +6,18 @@ NEVER_SECONDS = 3_600
 """Longer than any test may run."""
 
 PERIODS = (
-    "journal._consumers.concurrent.saver.SAVE_SECONDS",
-    "journal._consumers.progress.cursor_rows.SAVE_SECONDS",
-    "journal._consumers.project.Projection._idle_seconds",
-    "journal._consumers.events.read_ahead.FRESH_SECONDS",
-    "journal._log.pacing.FRESH_SECONDS",
+    "journal._engine.consumers.concurrent.saver.SAVE_SECONDS",
+    "journal._engine.consumers.progress.cursor_rows.SAVE_SECONDS",
+    "journal._engine.consumers.project.Projection._idle_seconds",
+    "journal._engine.consumers.events.read_ahead.FRESH_SECONDS",
+    "journal._engine.log.pacing.FRESH_SECONDS",
     "recovery.scheduling.scheduler.SLOW_SECONDS",
 )
 """The library does extra work when one of these has passed, which happens more often on a slow machine."""
 
 THROTTLES = (
-    "journal._consumers.concurrent.feed._SEARCH_SECONDS",
-    "journal._consumers.concurrent.saver._CAUGHT_UP_SAVE_SECONDS",
+    "journal._engine.consumers.concurrent.feed._SEARCH_SECONDS",
+    "journal._engine.consumers.concurrent.saver._CAUGHT_UP_SAVE_SECONDS",
 )
 """These combine necessary work on a fast machine. Without them, every machine does as much as the slowest one."""
 
@@ -30,4 +30,4 @@ def no_timed_work(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in THROTTLES:
         monkeypatch.setattr(name, 0)
     # A longer period isn't enough here, because the first poll would still race with the consumer that starts it.
-    monkeypatch.setattr("journal._runtime.opening.TimerThread.start", lambda _: None)
+    monkeypatch.setattr("journal._engine.runtime.opening.TimerThread.start", lambda _: None)

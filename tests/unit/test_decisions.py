@@ -4,8 +4,8 @@ import itertools
 
 import pytest
 
-from journal._effects.ledger import InvalidTransitionError, check_transition
-from journal._format.records import Guarantee, Phase, Via
+from journal._base.format.records import Guarantee, Phase, Via
+from journal._engine.effects.ledger import InvalidTransitionError, check_transition
 from recovery import NEGATIVE_ANSWERS, decide
 
 VERDICTS = {

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from journal import errors
-from journal._support.masking import mask_credentials
-from journal._support.redaction import error_text
-from journal._support.sizes import TEXT_CHARS_MAX
+from journal._base.support.masking import mask_credentials
+from journal._base.support.redaction import error_text
+from journal._base.support.sizes import TEXT_CHARS_MAX
 
 RECORD = SimpleNamespace(guarantee="idempotent", proof="SECRET")
 MESSAGES = [

@@ -6,7 +6,7 @@ from uuid import UUID
 
 import pytest
 
-from journal._codec.keys import check_name, decode_key, encode_key, encode_prefix, has_prefix, key_text
+from journal._base.codec.keys import check_name, decode_key, encode_key, encode_prefix, has_prefix, key_text
 
 ID = UUID(int=1)
 

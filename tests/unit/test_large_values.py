@@ -10,11 +10,11 @@ import msgspec
 import pydantic
 import pytest
 
-from journal._codec import depth, encoding
-from journal._codec.columns import MANY_ITEMS
-from journal._codec.errors import ValueRejectedError
-from journal._codec.payloads import Codec
-from journal._support.sizes import VALUE_BYTES_MAX, VALUE_DEPTH_MAX
+from journal._base.codec import depth, encoding
+from journal._base.codec.columns import MANY_ITEMS
+from journal._base.codec.errors import ValueRejectedError
+from journal._base.codec.payloads import Codec
+from journal._base.support.sizes import VALUE_BYTES_MAX, VALUE_DEPTH_MAX
 
 CODEC = Codec()
 

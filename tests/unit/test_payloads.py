@@ -17,8 +17,8 @@ import msgspec
 import pydantic
 import pytest
 
-from journal._codec.errors import TypeMismatchError, ValueRejectedError
-from journal._codec.payloads import Codec
+from journal._base.codec.errors import TypeMismatchError, ValueRejectedError
+from journal._base.codec.payloads import Codec
 
 T = TypeVar("T")
 SECRET = "ann@example.com"

@@ -2,7 +2,7 @@
 
 import pytest
 
-from journal._codec.text import format_duration
+from journal._base.codec.text import format_duration
 
 SECOND = 1_000_000_000
 

@@ -1,7 +1,7 @@
 """Combining writes. A store sees only the result, so that has to keep the preconditions of every part."""
 
-from journal._primitives.rows import combine
-from journal._storage import Write
+from journal._base.primitives.rows import combine
+from journal._base.storage import Write
 
 
 def test_parts_that_expect_different_versions_of_a_row_conflict_whichever_is_current() -> None:

@@ -14,7 +14,7 @@ from benchmarks.scale.wide.trial import expect
 from benchmarks.scale.wide.work import KEYS
 from benchmarks.support import backends, measure
 from benchmarks.support.systems import open_store
-from journal._runtime.paths import import_postgres
+from journal._engine.runtime.paths import import_postgres
 from tests.support import postgres
 
 _SIZE = 2_000

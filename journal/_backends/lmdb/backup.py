@@ -15,7 +15,6 @@ from functools import partial
 from pathlib import PurePath
 from typing import BinaryIO, Final
 
-from journal import _storage
 from journal._backends import upgrade
 from journal._backends.lmdb import owners, pages, paths, verify
 from journal._backends.lmdb.environment import open_private
@@ -23,9 +22,10 @@ from journal._backends.lmdb.format import decode_header
 from journal._backends.lmdb.mirror import restore as mirror_restore, setting as mirror_setting
 from journal._backends.lmdb.reader import Snapshot
 from journal._backends.transfer import check_complete
-from journal._format import packing, tables
-from journal._format.records import MoveRow, RestoredRow
-from journal._support import files, locks, system
+from journal._base import storage
+from journal._base.format import packing, tables
+from journal._base.format.records import MoveRow, RestoredRow
+from journal._base.support import files, locks, system
 from journal.errors import CorruptRecordError, JournalBusyError
 
 _COPY_ATTEMPTS: Final = 3
@@ -96,7 +96,7 @@ def _write(source: str, path: str, fill: Callable[[BinaryIO], None], finish: Cal
     with open_private(path) as copy:
         decode_header(source, copy.run(Snapshot.header))  # Raises an error for another format.
         copy.run(upgrade.check_jobs, source)
-        check_complete(source, copy.run(_storage.read_value, tables.MOVE_KEY, MoveRow))
+        check_complete(source, copy.run(storage.read_value, tables.MOVE_KEY, MoveRow))
         verify.require_valid(copy.run)
         copy.run(finish, write=True)
         head = copy.run(Snapshot.head)
@@ -133,7 +133,7 @@ def _copy_idle_file(path: str, file: BinaryIO) -> None:
         before = paths.identity_of(path), paths.read_metas(path)
         with open(path, "rb") as source, open(file.fileno(), "wb", closefd=False) as copy:
             copy.seek(0)
-            copy.writelines(iter(partial(source.read, _storage.PAGE_BYTES_MAX), b""))
+            copy.writelines(iter(partial(source.read, storage.PAGE_BYTES_MAX), b""))
             copy.truncate()
         if (paths.identity_of(path), paths.read_metas(path)) == before:
             require_valid_pages(file.name)

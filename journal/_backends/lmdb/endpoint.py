@@ -10,28 +10,18 @@ from typing import Any, BinaryIO
 
 from msgspec.structs import replace
 
-from journal import _storage
 from journal._backends import transfer
-from journal._backends.lmdb import (
-    backup,
-    format as lmdb_format,
-    levels,
-    locking,
-    pages,
-    paths,
-    ranges,
-    vacuum,
-    verify,
-)
+from journal._backends.lmdb import backup, format as lmdb_format, levels, locking, pages, paths, ranges, vacuum, verify
 from journal._backends.lmdb.environment import Environment, open_private
 from journal._backends.lmdb.mirror.control import MirrorControl
 from journal._backends.lmdb.reader import Snapshot
 from journal._backends.lmdb.store import LmdbStore, create_journal, first_rows
 from journal._backends.verify import LogItem
-from journal._format import packing, tables
-from journal._format.records import LEVEL, Header, MoveRow, OperationRecord
-from journal._support import system
-from journal._support.sizes import MAP_BYTES_DEFAULT, WAIT_TIMEOUT_SECONDS
+from journal._base import storage
+from journal._base.format import packing, tables
+from journal._base.format.records import LEVEL, Header, MoveRow, OperationRecord
+from journal._base.support import system
+from journal._base.support.sizes import MAP_BYTES_DEFAULT, WAIT_TIMEOUT_SECONDS
 from journal.errors import JournalBusyError
 from journal.values import Finding
 
@@ -55,7 +45,7 @@ class LmdbEndpoint:
     def read_mark(self) -> MoveRow | None:
         if not paths.has_journal(self.location):
             return None
-        return _storage.read_value(self._store, tables.MOVE_KEY, MoveRow)
+        return storage.read_value(self._store, tables.MOVE_KEY, MoveRow)
 
     def read(self) -> contextlib.AbstractContextManager[transfer.CopySource]:
         return contextlib.nullcontext(self._store)
@@ -179,7 +169,7 @@ class _MovingStore(LmdbStore):
     def exclude_others(self) -> _LmdbTarget:
         """Keep other processes from opening the journal until it is closed."""
         locking.claim_handle_lock(self.location, self._environment.descriptors[paths.OWNERS_FILE])
-        for row in _storage.scan_all(self, lmdb_format.OWNERS):
+        for row in storage.scan_all(self, lmdb_format.OWNERS):
             if status := self.owner_status(int.from_bytes(row.key[1:])):  # A closed handle may still run an effect.
                 raise JournalBusyError(self.location, status.pid, "an effect is being run", "stop it, then retry")
         return _LmdbTarget(self._environment)
@@ -194,12 +184,12 @@ class _LmdbTarget:
 
     def clear_rows(self) -> None:
         for table in transfer.TABLES:
-            for rows in verify.row_pages(self.environment.run, table, _storage.prefix_end(table)):
+            for rows in verify.row_pages(self.environment.run, table, storage.prefix_end(table)):
                 self._write(
                     lambda snapshot, keys: [*map(snapshot.delete, keys)], dict(rows).keys() - transfer.LOCAL_KEYS
                 )
 
-    def put_rows(self, rows: list[_storage.Row]) -> None:
+    def put_rows(self, rows: list[storage.Row]) -> None:
         items = [
             (row.key, lmdb_format.with_checksum(row.key, packing.pack_u64(row.position) + row.value)) for row in rows
         ]
@@ -209,7 +199,7 @@ class _LmdbTarget:
         self._write(partial(levels.save, level=LEVEL, has_mirror=False))
 
     def put_mark(self, mark: MoveRow) -> None:
-        self.put_rows([_storage.Row(tables.MOVE_KEY, 0, value=packing.encode(mark))])
+        self.put_rows([storage.Row(tables.MOVE_KEY, 0, value=packing.encode(mark))])
         self._flush()
 
     def delete_mark(self) -> None:

@@ -23,17 +23,11 @@ import lmdb
 
 from journal._backends.lmdb import locking, paths, platform_guards
 from journal._backends.lmdb.reader import Snapshot
-from journal._storage import CLOSED, Row
-from journal._support import files, locks, processes, system
-from journal._support.generics import T
-from journal._support.sizes import MAP_BYTES_MIN
-from journal.errors import (
-    CorruptRecordError,
-    JournalBusyError,
-    JournalClosedError,
-    JournalFullError,
-    JournalUsageError,
-)
+from journal._base.storage import CLOSED, Row
+from journal._base.support import files, locks, processes, system
+from journal._base.support.generics import T
+from journal._base.support.sizes import MAP_BYTES_MIN
+from journal.errors import CorruptRecordError, JournalBusyError, JournalClosedError, JournalFullError, JournalUsageError
 
 READERS_MAX: Final = 2_048
 """The limit on concurrent read transactions across all processes. Each takes 64 bytes of the lock file."""

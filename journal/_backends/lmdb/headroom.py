@@ -17,8 +17,8 @@ from journal._backends.lmdb.pages import free_pages
 from journal._backends.lmdb.paths import DATA_FILE
 from journal._backends.lmdb.reader import Snapshot
 from journal._backends.lmdb.writer import LmdbBatch
-from journal._storage import SpaceClass
-from journal._support import files, system
+from journal._base.storage import SpaceClass
+from journal._base.support import files, system
 
 OUTCOME_BYTES: Final = 256 * 1024
 """Headroom for outcomes. An outcome copies at most a dozen pages, most of them reusable two commits later."""

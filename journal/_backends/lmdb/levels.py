@@ -11,8 +11,8 @@ from journal._backends.lmdb import owners, paths
 from journal._backends.lmdb.environment import Environment
 from journal._backends.lmdb.format import HEADER_KEY, decode_header
 from journal._backends.lmdb.reader import Snapshot
-from journal._format.packing import encode
-from journal._format.records import LEVEL, Header
+from journal._base.format.packing import encode
+from journal._base.format.records import LEVEL, Header
 
 
 def read_header(snapshot: Snapshot) -> Header:

@@ -13,9 +13,9 @@ from collections.abc import Callable
 from typing import Final
 
 from journal._backends.lmdb.paths import LMDB_LOCK_FILE, identity_of
-from journal._support import files, locks, system
-from journal._support.generics import T
-from journal._support.locks import EXCLUSIVE, SHARED, UNLOCKED, is_locked, lock_byte
+from journal._base.support import files, locks, system
+from journal._base.support.generics import T
+from journal._base.support.locks import EXCLUSIVE, SHARED, UNLOCKED, is_locked, lock_byte
 from journal.errors import JournalBusyError
 
 POLL_SECONDS_MIN: Final = 0.0002

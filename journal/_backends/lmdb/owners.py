@@ -11,10 +11,10 @@ import os
 
 from journal._backends.lmdb.format import OWNERS
 from journal._backends.lmdb.reader import Snapshot
-from journal._format.packing import encode, pack_u64
-from journal._format.records import LEVEL, OwnerRow
-from journal._storage import decode_row, read_value, scan_all
-from journal._support import locks, processes
+from journal._base.format.packing import encode, pack_u64
+from journal._base.format.records import LEVEL, OwnerRow
+from journal._base.storage import decode_row, read_value, scan_all
+from journal._base.support import locks, processes
 from journal.errors import CorruptRecordError
 
 

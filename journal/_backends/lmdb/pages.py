@@ -19,7 +19,7 @@ import lmdb.verify
 import msgspec
 
 from journal._backends.lmdb import paths
-from journal._support import files
+from journal._base.support import files
 from journal.errors import JournalBusyError, JournalFullError, UnsupportedFormatError
 from journal.values import Finding
 

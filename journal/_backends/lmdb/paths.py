@@ -16,8 +16,8 @@ from typing import Final, NamedTuple
 
 import lmdb
 
-from journal._format.records import FORMAT_VERSION
-from journal._support import files, system
+from journal._base.format.records import FORMAT_VERSION
+from journal._base.support import files, system
 from journal.errors import JournalFullError, JournalUsageError, UnsupportedFormatError
 
 DATA_FILE: Final = "data.mdb"

@@ -19,9 +19,9 @@ from typing import Any, Final
 import lmdb
 
 from journal._backends.lmdb import locking, paths
-from journal._support import files, locks, system
-from journal._support.generics import T
-from journal._support.sizes import MAP_BYTES_MIN, WAIT_TIMEOUT_SECONDS
+from journal._base.support import files, locks, system
+from journal._base.support.generics import T
+from journal._base.support.sizes import MAP_BYTES_MIN, WAIT_TIMEOUT_SECONDS
 from journal.errors import JournalBusyError
 
 # LMDB 0.9's MDB_txninfo in a build with semaphores: their two names, with the last transaction's ID between them.

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from journal._backends.lmdb import format as lmdb_format
 from journal._backends.lmdb.reader import Snapshot
-from journal._format.packing import pack_u64
-from journal._storage import prefix_end
+from journal._base.format.packing import pack_u64
+from journal._base.storage import prefix_end
 from journal.errors import CorruptRecordError
 
 

@@ -18,11 +18,11 @@ from zlib import crc32
 
 import msgspec
 
-from journal import _storage
 from journal._backends.lmdb import format as lmdb_format
-from journal._format import packing
-from journal._format.records import OperationRecord, PrunedRecord, first_position, unreadable_positions
-from journal._format.tables import INDEX_TABLES, STREAMS, index_keys
+from journal._base import storage
+from journal._base.format import packing
+from journal._base.format.records import OperationRecord, PrunedRecord, first_position, unreadable_positions
+from journal._base.format.tables import INDEX_TABLES, STREAMS, index_keys
 from journal.errors import CorruptRecordError
 
 SCAN_ROWS: Final = 4_096
@@ -76,7 +76,7 @@ class Snapshot(msgspec.Struct):
             raise CorruptRecordError(None, "the end of the log cannot be found")
         return head, value[lmdb_format.LINK]
 
-    def peek(self, key: bytes) -> _storage.Row | None:
+    def peek(self, key: bytes) -> storage.Row | None:
         """Return an index row, or `None` if it is absent or corrupt. Use `get` to distinguish the two."""
         value = self.txn.get(key)
         if value is None or not lmdb_format.is_valid(key, value):
@@ -84,23 +84,23 @@ class Snapshot(msgspec.Struct):
         (row,) = self.load([(key, value)])
         return None if row.problem else row
 
-    def get(self, keys: Sequence[bytes]) -> list[_storage.Row | None]:
+    def get(self, keys: Sequence[bytes]) -> list[storage.Row | None]:
         """Return the row for each key."""
-        return _storage.in_key_order(keys, self.load(self.search(keys).items()))
+        return storage.in_key_order(keys, self.load(self.search(keys).items()))
 
-    def scan(self, start: bytes, end: bytes, limit: int) -> list[_storage.Row]:
+    def scan(self, start: bytes, end: bytes, limit: int) -> list[storage.Row]:
         """Return the first rows in a range."""
-        return self.load(self.rows(start, end, limit), _storage.PAGE_BYTES_MAX)
+        return self.load(self.rows(start, end, limit), storage.PAGE_BYTES_MAX)
 
-    def scan_back(self, start: bytes, end: bytes, limit: int) -> list[_storage.Row]:
+    def scan_back(self, start: bytes, end: bytes, limit: int) -> list[storage.Row]:
         """Return the last rows in a range, in descending order."""
-        return self.load(self._last_rows(start, end, limit), _storage.PAGE_BYTES_MAX)
+        return self.load(self._last_rows(start, end, limit), storage.PAGE_BYTES_MAX)
 
-    def read_log(self, after: int, limit: int) -> list[_storage.Row]:
+    def read_log(self, after: int, limit: int) -> list[storage.Row]:
         """Return the next records."""
         return [_log_row(position, value) for position, value in self.log(after, limit).items()]
 
-    def locate(self, ranges: Sequence[_storage.KeyRange], limit: int) -> list[dict[bytes, int]]:
+    def locate(self, ranges: Sequence[storage.KeyRange], limit: int) -> list[dict[bytes, int]]:
         """Return the positions of the first rows of each range."""
         found = []
         for start, end in ranges:
@@ -110,7 +110,7 @@ class Snapshot(msgspec.Struct):
             found.append({key: lmdb_format.from_bytes(value[:8]) for key, value in items})
         return found
 
-    def read_records(self, positions: Sequence[int]) -> list[_storage.Row]:
+    def read_records(self, positions: Sequence[int]) -> list[storage.Row]:
         """Return the records at the first of some positions."""
         rows = []
         size = 0
@@ -119,26 +119,26 @@ class Snapshot(msgspec.Struct):
             value = self.txn.get(key, b"")
             rows += [_log_row(position, value)] if lmdb_format.is_valid(key, value) else self.read_log(position - 1, 1)
             size += len(value)
-            if size >= _storage.PAGE_BYTES_MAX:
+            if size >= storage.PAGE_BYTES_MAX:
                 break
         return rows
 
     def read_operations(
         self, stream: str | None, after: int, limit: int, *, may_omit: bool = False, may_skip: tuple[bytes, ...] = ()
-    ) -> _storage.OperationPage:
+    ) -> storage.OperationPage:
         """Return the next events of one stream, or of all streams."""
         if after >= lmdb_format.POSITION_MAX - SCAN_ROWS:
-            return _storage.OperationPage([], after, True)
+            return storage.OperationPage([], after, True)
         return self._read_all(after, limit) if stream is None else self._read_stream(stream, after, limit)
 
-    def read_tagged(self, start: bytes, end: bytes, limit: int, backwards: bool) -> _storage.OperationPage:
+    def read_tagged(self, start: bytes, end: bytes, limit: int, backwards: bool) -> storage.OperationPage:
         """Return the events for the first or the last rows in a range of one value's rows."""
         limit = min(limit, SCAN_ROWS)
         rows = self._last_rows(start, end, limit) if backwards and limit else self.rows(start, end, limit)
         operations: list[bytes] = []
         through, size, is_last = 0, 0, len(rows) < limit
         for key, content in rows:
-            if size >= _storage.PAGE_BYTES_MAX:
+            if size >= storage.PAGE_BYTES_MAX:
                 is_last = False
                 break
             if not content:
@@ -149,13 +149,13 @@ class Snapshot(msgspec.Struct):
                 size += len(operation)
         if backwards:
             operations.reverse()
-        return _storage.OperationPage(operations, through, is_last)
+        return storage.OperationPage(operations, through, is_last)
 
     def last_operation(self, stream: str, through: int, skip: int = 0) -> int:
         """Return the position of the stream's last event at or before `through`, or 0. Ignore the last `skip`."""
         prefix = lmdb_format.range_prefix(stream)
         start = prefix + packing.pack_u64(min(through, lmdb_format.POSITION_MAX))
-        for key, first in self.rows(start, _storage.prefix_end(prefix), 1) + self._last_rows(prefix, start, skip + 1):
+        for key, first in self.rows(start, storage.prefix_end(prefix), 1) + self._last_rows(prefix, start, skip + 1):
             if not first:
                 raise _corrupt_row(prefix, stream)
             positions = range(lmdb_format.from_bytes(first[:8]), min(lmdb_format.from_bytes(key[-8:]), through) + 1)
@@ -262,15 +262,15 @@ class Snapshot(msgspec.Struct):
                 found[key] = value
         return found
 
-    def load(self, items: Iterable[Item], bytes_max: float = float("inf")) -> list[_storage.Row]:
+    def load(self, items: Iterable[Item], bytes_max: float = float("inf")) -> list[storage.Row]:
         """Convert checked rows to `Row` objects and fetch their records. Stop after `bytes_max` bytes of records."""
-        rows: list[_storage.Row] = []
+        rows: list[storage.Row] = []
         get = self.txn.get
         for key, value in items:
             position = lmdb_format.from_bytes(value[:8])
             if not value or key[0] not in _RECORD_TABLES:
                 rows.append(
-                    _storage.Row(
+                    storage.Row(
                         key=key,
                         position=position,
                         record=None,
@@ -285,11 +285,11 @@ class Snapshot(msgspec.Struct):
                 data = self.log_value(position)
             record = lmdb_format.decode_value(data)
             if isinstance(record, str):
-                rows.append(_storage.Row(key, position, problem=record))
+                rows.append(storage.Row(key, position, problem=record))
             elif getattr(record, "key", None) == key[1:] or key in index_keys(record):  # The first is cheaper.
-                rows.append(_storage.Row(key, position, record))
+                rows.append(storage.Row(key, position, record))
             else:
-                rows.append(_storage.Row(key, position, problem="it does not match the index row that points to it"))
+                rows.append(storage.Row(key, position, problem="it does not match the index row that points to it"))
             bytes_max -= len(data)
             if bytes_max <= 0:
                 break
@@ -297,7 +297,7 @@ class Snapshot(msgspec.Struct):
 
     def log_value(self, position: int) -> bytes | str:
         """Return the value of a log record, or the reason why it is unreadable."""
-        return self.log(position - 1, 1).get(position, _storage.MISSING)
+        return self.log(position - 1, 1).get(position, storage.MISSING)
 
     def log(self, after: int, limit: int) -> dict[int, bytes | str]:
         """Return up to `limit` log values after `after`, by position. An unreadable value is replaced by the reason.
@@ -305,7 +305,7 @@ class Snapshot(msgspec.Struct):
         A corrupt row's key cannot be trusted, so unreadable positions are inferred from the gaps between valid records.
         """
         page: dict[int, bytes | str] = {}
-        problem = _storage.MISSING
+        problem = storage.MISSING
         for key, value in self.rows(lmdb_format.log_key(after + 1), lmdb_format.LOG_END, limit):
             if not value:
                 problem = lmdb_format.BAD_CHECKSUM
@@ -317,7 +317,7 @@ class Snapshot(msgspec.Struct):
             if len(page) >= limit:
                 return page
             page[position] = value
-            after, problem = position, _storage.MISSING
+            after, problem = position, storage.MISSING
         if problem is lmdb_format.BAD_CHECKSUM:
             page.update(dict.fromkeys(unreadable_positions(after, self.head() + 1)[: limit - len(page)], problem))
         return page
@@ -367,7 +367,7 @@ class Snapshot(msgspec.Struct):
             if key >= start:
                 page.append(item)
                 size += len(value)
-                if len(page) >= limit or size >= _storage.PAGE_BYTES_MAX:
+                if len(page) >= limit or size >= storage.PAGE_BYTES_MAX:
                     break
             before = key
 
@@ -407,14 +407,14 @@ class Snapshot(msgspec.Struct):
         value: bytes = self.txn.get(key, b"")
         if lmdb_format.is_valid(key, value) and value[0] == lmdb_format.OPERATION_MARK:
             return value[lmdb_format.OPERATION]
-        (row,) = self.read_log(position - 1, 1) or [_storage.Row(b"", position, problem=_storage.MISSING)]
+        (row,) = self.read_log(position - 1, 1) or [storage.Row(b"", position, problem=storage.MISSING)]
         if type(row.record) is PrunedRecord:
             return None
         if type(row.record) is OperationRecord:  # A corrupt key nearby has hidden it from `get`.
-            return _storage.operation_json(position, row.record)
+            return storage.operation_json(position, row.record)
         raise CorruptRecordError(position, row.problem or "it is not an event")
 
-    def _read_all(self, after: int, limit: int) -> _storage.OperationPage:
+    def _read_all(self, after: int, limit: int) -> storage.OperationPage:
         cursor = self.txn.cursor()
         operations: list[bytes] = []
         last, size = lmdb_format.log_key(after), 0
@@ -428,8 +428,8 @@ class Snapshot(msgspec.Struct):
                 if value[0] == lmdb_format.OPERATION_MARK:
                     operations.append(value[lmdb_format.OPERATION])
                     size += len(value)
-                    if size >= _storage.PAGE_BYTES_MAX or len(operations) >= limit:
-                        return _storage.OperationPage(
+                    if size >= storage.PAGE_BYTES_MAX or len(operations) >= limit:
+                        return storage.OperationPage(
                             operations, lmdb_format.from_bytes(key) - lmdb_format.LOG_BASE, not cursor.next()
                         )
         through, head = lmdb_format.from_bytes(last) - lmdb_format.LOG_BASE, self.head()
@@ -442,15 +442,15 @@ class Snapshot(msgspec.Struct):
                 if value[0] == lmdb_format.OPERATION_MARK:
                     operations.append(value[lmdb_format.OPERATION])
                 through = position
-        return _storage.OperationPage(operations, through, through >= head)
+        return storage.OperationPage(operations, through, through >= head)
 
-    def _read_stream(self, stream: str, after: int, limit: int) -> _storage.OperationPage:
+    def _read_stream(self, stream: str, after: int, limit: int) -> storage.OperationPage:
         prefix, get = lmdb_format.range_prefix(stream), self.txn.get
         operations: list[bytes] = []
         size = 0
         # A range can hold many events, so only a few ranges are fetched at first.
         while ranges := self.rows(
-            prefix + packing.pack_u64(after + 1), _storage.prefix_end(prefix), min(limit, 8 + len(operations))
+            prefix + packing.pack_u64(after + 1), storage.prefix_end(prefix), min(limit, 8 + len(operations))
         ):
             for key, first in ranges:
                 positions = range(
@@ -458,31 +458,29 @@ class Snapshot(msgspec.Struct):
                 )
                 if not first or not positions or positions.stop > lmdb_format.POSITION_MAX:
                     if operations:
-                        return _storage.OperationPage(operations, after, False)
+                        return storage.OperationPage(operations, after, False)
                     raise _corrupt_row(prefix, stream)
                 for position in positions:
-                    if size >= _storage.PAGE_BYTES_MAX or len(operations) >= limit:
-                        return _storage.OperationPage(operations, after, False)
+                    if size >= storage.PAGE_BYTES_MAX or len(operations) >= limit:
+                        return storage.OperationPage(operations, after, False)
                     place = packing.pack_u64(lmdb_format.LOG_BASE + position)
                     value = get(place, b"")
                     if crc32(value, crc32(place)) != lmdb_format.VALID:  # as in `_read_all`
                         value = self.log_value(position)
                     if value[0] != lmdb_format.OPERATION_MARK:
                         if operations:
-                            return _storage.OperationPage(operations, after, False)
+                            return storage.OperationPage(operations, after, False)
                         problem = value if isinstance(value, str) else "it is not an event"
                         raise CorruptRecordError(position, problem, stream=stream)
                     operations.append(value[lmdb_format.OPERATION])
                     size += len(value)
                     after = position
-        return _storage.OperationPage(operations, after, True)
+        return storage.OperationPage(operations, after, True)
 
 
-def _log_row(position: int, value: bytes | str) -> _storage.Row:
+def _log_row(position: int, value: bytes | str) -> storage.Row:
     record = lmdb_format.decode_value(value)
-    return (
-        _storage.Row(b"", position, problem=record) if isinstance(record, str) else _storage.Row(b"", position, record)
-    )
+    return storage.Row(b"", position, problem=record) if isinstance(record, str) else storage.Row(b"", position, record)
 
 
 def _keys_until_valid(rows: Iterable[Item]) -> list[bytes]:

@@ -11,15 +11,15 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from journal import _storage
 from journal._backends.lmdb import format as lmdb_format, levels, locking, paths, ranges, verify
 from journal._backends.lmdb.environment import Environment, open_private
 from journal._backends.lmdb.reader import Item, Snapshot
-from journal._format import packing
-from journal._format.chain import first_link
-from journal._format.records import OperationRecord, RestoredRow
-from journal._format.tables import DATA_TABLES, META, RESTORED_KEY, TAGS, index_changes
-from journal._support import files, system
+from journal._base import storage
+from journal._base.format import packing
+from journal._base.format.chain import first_link
+from journal._base.format.records import OperationRecord, RestoredRow
+from journal._base.format.tables import DATA_TABLES, META, RESTORED_KEY, TAGS, index_changes
+from journal._base.support import files, system
 from journal.errors import CorruptRecordError
 
 _GROWTH_MAX: Final = 4
@@ -78,7 +78,7 @@ def rebuild_rows(old: Environment, new: Environment) -> None:
     So is the table of tags, since a tag that has lost a row must not count as complete. The next read builds it again.
     """
     for table in sorted({*DATA_TABLES, lmdb_format.OWNERS} - {TAGS}):
-        for rows in verify.row_pages(old.run, table, _storage.prefix_end(table)):
+        for rows in verify.row_pages(old.run, table, storage.prefix_end(table)):
             valid = [(key, value) for key, value in rows if value and not verify.data_row_problem(key, value)]
             new.run(append_rows, valid, write=True)
             if table == META and len(valid) < len(rows):

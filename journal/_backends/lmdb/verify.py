@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from journal import _storage
 from journal._backends.lmdb import format as lmdb_format
 from journal._backends.lmdb.levels import read_header
 from journal._backends.lmdb.reader import Item, Snapshot
 from journal._backends.verify import PAGE_ROWS, LogItem, Verifier, row_problem
-from journal._format import packing, records, tables
+from journal._base import storage
+from journal._base.format import packing, records, tables
 from journal.errors import CorruptRecordError
 from journal.values import Finding
 
@@ -54,7 +54,7 @@ class _LmdbVerifier(Verifier):
         for table, name in sorted(lmdb_format.TABLES.items()):
             is_log = table == lmdb_format.LOG
             # `check_page` has seen the log's rows from position 1.
-            end = lmdb_format.log_key(0) + b"\x00" if is_log else _storage.prefix_end(table)
+            end = lmdb_format.log_key(0) + b"\x00" if is_log else storage.prefix_end(table)
             for rows in row_pages(self._read, table, end):
                 yield from [Finding(name, None, lmdb_format.BAD_CHECKSUM) for _, value in rows if not value]
                 if table in tables.INDEX_TABLES:
@@ -72,7 +72,7 @@ class _LmdbVerifier(Verifier):
         self.balance -= sum([hash(key + value[:-4]) for key, value in rows])
         # If the log has lost its end, `reindex` would forget those records, so this is not a wrong index.
         places = {lmdb_format.from_bytes(value[:8]) for _, value in rows}
-        return [Finding("log", place, _storage.MISSING) for place in places if place > self.position]
+        return [Finding("log", place, storage.MISSING) for place in places if place > self.position]
 
     def _subtract_ranges(self, rows: list[Item]) -> None:
         """Subtract each event that some rows of `RANGES` cover from `balance`."""
@@ -88,14 +88,14 @@ class _LmdbVerifier(Verifier):
     def _check_unused_prefixes(self, table: bytes) -> Iterator[Finding]:
         """Report the first valid row, if any, between a table and the next one."""
         next_table = min(other for other in lmdb_format.TABLES if other > table)
-        for key, value in self._read(Snapshot.rows, _storage.prefix_end(table), next_table, 1):
+        for key, value in self._read(Snapshot.rows, storage.prefix_end(table), next_table, 1):
             if value:
                 yield Finding("unknown", None, f"a row has the unknown prefix {key[:1]!r}")
 
 
 def record_at(snapshot: Snapshot, position: int) -> records.LogRecord | None:
     """Return the record at a position, if it is readable."""
-    record = lmdb_format.decode_value(snapshot.txn.get(lmdb_format.log_key(position)) or _storage.MISSING)
+    record = lmdb_format.decode_value(snapshot.txn.get(lmdb_format.log_key(position)) or storage.MISSING)
     return None if isinstance(record, str) else record
 
 
@@ -103,7 +103,7 @@ def data_row_problem(key: bytes, value: bytes) -> str | None:
     """Return the problem of a data row that has a valid checksum, if any."""
     if key == lmdb_format.HEADER_KEY:  # It has no position, and `decode_header` checks it.
         return None
-    return row_problem(_storage.Row(key, lmdb_format.from_bytes(value[:8]), value=value[lmdb_format.CONTENT]))
+    return row_problem(storage.Row(key, lmdb_format.from_bytes(value[:8]), value=value[lmdb_format.CONTENT]))
 
 
 def log_pages(read: Read) -> Iterator[dict[int, Any]]:

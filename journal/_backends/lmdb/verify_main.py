@@ -13,7 +13,7 @@ from journal._backends.lmdb import locking, pages, paths, verify
 from journal._backends.lmdb.environment import SharedEnvironment
 from journal._backends.lmdb.format import decode_header
 from journal._backends.lmdb.reader import Snapshot
-from journal._support.sizes import MAP_BYTES_MIN, WAIT_TIMEOUT_SECONDS
+from journal._base.support.sizes import MAP_BYTES_MIN, WAIT_TIMEOUT_SECONDS
 from journal.errors import JournalBusyError, JournalError, UnsupportedFormatError
 from journal.values import Finding
 

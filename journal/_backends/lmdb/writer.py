@@ -9,14 +9,14 @@ import lmdb
 import msgspec
 from msgspec.structs import replace
 
-from journal import _storage
 from journal._backends.lmdb import format as lmdb_format, ranges
 from journal._backends.lmdb.reader import Item, Snapshot
 from journal._backends.rewrites import Rewrites, read_plan
-from journal._format import packing
-from journal._format.chain import chain
-from journal._format.records import GapRecord, OperationRecord
-from journal._format.tables import STREAMS, index_changes, tag_rows
+from journal._base import storage
+from journal._base.format import packing
+from journal._base.format.chain import chain
+from journal._base.format.records import GapRecord, OperationRecord
+from journal._base.format.tables import STREAMS, index_changes, tag_rows
 from journal.errors import CorruptRecordError
 
 _LARGE_BYTES: Final = 1_500
@@ -36,11 +36,11 @@ class LmdbBatch(msgspec.Struct):
         link: The hash-chain digest of the record at position `head`.
     """
 
-    pendings: Sequence[_storage.Pending]
+    pendings: Sequence[storage.Pending]
     head: int = 0
     link: bytes = b""
-    results: list[tuple[_storage.Pending, _storage.Receipt | _storage.Conflict | BaseException]] = []
-    writers: dict[_storage.SpaceClass, list[_storage.Pending]] = {}
+    results: list[tuple[storage.Pending, storage.Receipt | storage.Conflict | BaseException]] = []
+    writers: dict[storage.SpaceClass, list[storage.Pending]] = {}
     txn_id: int = 0
     touched: int = 0
     large: list[int] = []
@@ -52,7 +52,7 @@ class LmdbBatch(msgspec.Struct):
         """Apply each write whose `guards` match the current rows, and add the result of every write to `results`."""
         keys: list[bytes] = []
         for pending in self.pendings:
-            if type(write := pending.request) is _storage.Write:
+            if type(write := pending.request) is storage.Write:
                 keys += write.guards
                 if write.records and type(record := write.records[0]) is OperationRecord:
                     keys.append(STREAMS + record.stream.encode())
@@ -60,7 +60,7 @@ class LmdbBatch(msgspec.Struct):
         cache: dict[Any, Any] = {}
         for pending in self.pendings:
             write = pending.request
-            if not isinstance(write, _storage.Write):
+            if not isinstance(write, storage.Write):
                 self._flush(snapshot, known)
                 try:
                     write = write.decide(snapshot, cache)
@@ -74,13 +74,13 @@ class LmdbBatch(msgspec.Struct):
                 value = changes.get(key, known.get(key, b""))
                 if not value and not guard:  # Most guards require that a row is absent.
                     continue
-                if guard > _storage.EMPTY_STREAM:
+                if guard > storage.EMPTY_STREAM:
                     actual = lmdb_format.from_bytes(value[:8])
                 else:
-                    actual = _storage.sequence_guard(lmdb_format.from_bytes(value[lmdb_format.CONTENT]))
+                    actual = storage.sequence_guard(lmdb_format.from_bytes(value[lmdb_format.CONTENT]))
                 if actual != guard:
                     self._flush(snapshot, known)
-                    self.results.append((pending, _storage.Conflict.of(write, snapshot.get(list(write.guards)))))
+                    self.results.append((pending, storage.Conflict.of(write, snapshot.get(list(write.guards)))))
                     break
             else:
                 if write.records or write.rows or write.rewrites:
@@ -91,7 +91,7 @@ class LmdbBatch(msgspec.Struct):
                     self._rewrite(snapshot, write.rewrites)
         self._flush(snapshot)
 
-    def _stage(self, write: _storage.Write, snapshot: Snapshot, known: dict[bytes, bytes]) -> _storage.Receipt:
+    def _stage(self, write: storage.Write, snapshot: Snapshot, known: dict[bytes, bytes]) -> storage.Receipt:
         """Encode and buffer a write for `_flush`."""
         changes, position, link, records = self._changes, self.head, self.link, write.records
         first, head = position + 1, position + len(records)
@@ -115,7 +115,7 @@ class LmdbBatch(msgspec.Struct):
                 sequence = latest[record.stream] = sequence + 1
                 sequences.append(sequence)
                 record = replace(record, sequence=sequence)  # noqa: PLW2901 - as it is stored
-                body = _storage.operation_json(position, record) + record.payload_hash
+                body = storage.operation_json(position, record) + record.payload_hash
                 range_start = range_start or position
                 following = records[position - first + 1] if position < head else None
                 if type(following) is not OperationRecord or following.stream != record.stream:
@@ -144,7 +144,7 @@ class LmdbBatch(msgspec.Struct):
             for key, position in tag_rows(records, write.tags, first).items():
                 changes[key] = lmdb_format.with_checksum(key, packing.pack_u64(position))
         self.head, self.link = head, link
-        return _storage.Receipt(write, first, sequences)
+        return storage.Receipt(write, first, sequences)
 
     def _flush(self, snapshot: Snapshot, known: dict[bytes, bytes] | None = None) -> None:
         """Write the buffered changes to the transaction. If more writes follow, pass their row cache as `known`."""

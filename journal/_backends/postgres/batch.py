@@ -14,12 +14,12 @@ import msgspec
 from journal._backends.postgres import binary
 from journal._backends.postgres.format import PackedRow, describe, load_row
 from journal._backends.rewrites import RewritePlan
-from journal._format.chain import chained_fields
-from journal._format.packing import encode
-from journal._format.records import LogRecord, OperationRecord, kind_of
-from journal._format.tables import STREAMS, index_changes, tagged_events
-from journal._storage import Conflict, KeyRange, Receipt, SpaceClass, Write, in_key_order, key_range
-from journal._support.sizes import WRITE_BYTES_MAX
+from journal._base.format.chain import chained_fields
+from journal._base.format.packing import encode
+from journal._base.format.records import LogRecord, OperationRecord, kind_of
+from journal._base.format.tables import STREAMS, index_changes, tagged_events
+from journal._base.storage import Conflict, KeyRange, Receipt, SpaceClass, Write, in_key_order, key_range
+from journal._base.support.sizes import WRITE_BYTES_MAX
 from journal.errors import CorruptRecordError
 
 Result = Receipt | Conflict | CorruptRecordError | Literal["retry", "retired"]

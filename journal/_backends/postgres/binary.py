@@ -12,7 +12,7 @@ from functools import lru_cache
 from itertools import repeat
 from typing import Final
 
-from journal._codec.encoding import encode_json
+from journal._base.codec.encoding import encode_json
 
 _BYTEA: Final = 17
 BIGINT: Final = 20

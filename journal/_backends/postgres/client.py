@@ -19,9 +19,9 @@ import psycopg
 from psycopg.pq import DiagnosticField, ExecStatus
 
 from journal._backends.postgres.url import Address
-from journal._support import processes
-from journal._support.generics import T
-from journal._support.redaction import error_text
+from journal._base.support import processes
+from journal._base.support.generics import T
+from journal._base.support.redaction import error_text
 from journal.errors import JournalClosedError, JournalUnavailableError
 
 REPLY_SECONDS: Final = 5

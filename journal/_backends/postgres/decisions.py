@@ -18,7 +18,7 @@ import msgspec
 from journal._backends.postgres.format import unpack
 from journal._backends.postgres.reader import HEAD_QUERY, Query, QueryReader
 from journal._backends.postgres.session import ServerSession
-from journal._storage import BatchReader, Decision, KeyRange, Pending, Reader
+from journal._base.storage import BatchReader, Decision, KeyRange, Pending, Reader
 
 DECISIONS_MAX: Final = 64
 """The decisions whose queries are sent together. Each can add a page to the reply."""

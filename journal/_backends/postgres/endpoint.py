@@ -13,22 +13,16 @@ from msgspec.structs import replace
 from journal._backends import transfer
 from journal._backends.postgres import owners, schema
 from journal._backends.postgres.binary import pack_bigint, to_jsonb
-from journal._backends.postgres.client import (
-    MAINTENANCE_SECONDS,
-    NO_PRIVILEGE,
-    TAKEN_OVER,
-    Client,
-    StatementError,
-)
+from journal._backends.postgres.client import MAINTENANCE_SECONDS, NO_PRIVILEGE, TAKEN_OVER, Client, StatementError
 from journal._backends.postgres.format import log_columns, to_hex, to_literal
 from journal._backends.postgres.session import ServerSession
 from journal._backends.postgres.snapshot import SnapshotVerifier, TransactionReader, open_snapshot
 from journal._backends.postgres.url import parse_url
 from journal._backends.verify import LogItem
-from journal._format.packing import encode, pack_u64
-from journal._format.records import Header, MoveRow, OperationRecord
-from journal._format.tables import LOG_SECRET_KEY, MOVE_KEY, OPEN
-from journal._storage import Row
+from journal._base.format.packing import encode, pack_u64
+from journal._base.format.records import Header, MoveRow, OperationRecord
+from journal._base.format.tables import LOG_SECRET_KEY, MOVE_KEY, OPEN
+from journal._base.storage import Row
 from journal.errors import JournalBusyError
 from journal.values import Finding
 

@@ -11,10 +11,10 @@ from zlib import crc32
 import msgspec
 from msgspec.structs import replace
 
-from journal._codec.keys import decode_key, key_text
-from journal._format.records import LogRecord, OperationRecord, StepRecord, StoredEffectEvent, decode_body, kind_of
-from journal._format.tables import index_keys
-from journal._storage import MISSING, Row, operation_json
+from journal._base.codec.keys import decode_key, key_text
+from journal._base.format.records import LogRecord, OperationRecord, StepRecord, StoredEffectEvent, decode_body, kind_of
+from journal._base.format.tables import index_keys
+from journal._base.storage import MISSING, Row, operation_json
 
 PackedRow = tuple[bytes, int, bytes | None, int | None, int | None, bytes | None]
 """A row as the SQL function `pack_row` returns it: `(key, position, value, sequence, checksum, encoded record)`.

@@ -19,7 +19,7 @@ from typing import Final
 
 from journal._backends.postgres.client import REPLY_SECONDS, Connection, StatementError
 from journal._backends.postgres.session import ServerSession
-from journal._support import processes
+from journal._base.support import processes
 
 EVENT: Final = "e"
 """The kind of a notice whose commit has appended an event. The kind "j" is reserved."""

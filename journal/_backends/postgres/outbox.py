@@ -11,9 +11,9 @@ from psycopg.rows import scalar_row
 
 from journal._backends import upgrade
 from journal._backends.postgres.store import PostgresStore
-from journal._format.records import OutboxRow
-from journal._support import django_connections
-from journal._support.imports import is_instance
+from journal._base.format.records import OutboxRow
+from journal._base.support import django_connections
+from journal._base.support.imports import is_instance
 
 
 def insert(store: PostgresStore, connection: Any, entry: OutboxRow) -> int:

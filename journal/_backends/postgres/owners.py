@@ -15,8 +15,8 @@ from msgspec.structs import force_setattr
 from journal._backends.postgres.binary import to_jsonb
 from journal._backends.postgres.client import REPLY_SECONDS, Client
 from journal._backends.postgres.session import MANAGE
-from journal._format.records import LEVEL
-from journal._support import processes
+from journal._base.format.records import LEVEL
+from journal._base.support import processes
 
 HEARTBEAT_SECONDS: Final = 5.0
 """The interval between heartbeats. It is a quarter of the header's `silent_after`, after which an owner is silent."""

@@ -10,9 +10,9 @@ from typing import Any, Final
 
 from journal._backends.postgres import binary
 from journal._backends.postgres.format import PackedRow, load_operations, load_row
-from journal._format.records import OperationRecord, PrunedRecord, first_position, unreadable_positions
-from journal._format.tables import EPOCHS, STREAMS
-from journal._storage import (
+from journal._base.format.records import OperationRecord, PrunedRecord, first_position, unreadable_positions
+from journal._base.format.tables import EPOCHS, STREAMS
+from journal._base.storage import (
     MISSING,
     PAGE_BYTES_MAX,
     KeyRange,

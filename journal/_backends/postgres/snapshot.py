@@ -15,11 +15,11 @@ from journal._backends.postgres.format import from_hex, log_columns, unpack
 from journal._backends.postgres.reader import HEAD_QUERY, QueryReader, encode_query
 from journal._backends.postgres.session import READ, READ_UNCONFIRMED, ServerSession, Witness, decode_reply
 from journal._backends.verify import PAGE_ROWS, LogItem, Verifier, record_problem, row_problem
-from journal._format.packing import pack_u64
-from journal._format.records import OperationRecord
-from journal._format.tables import DATA_TABLES, INDEX_TABLES, STREAMS
-from journal._storage import KeyRange, Row, scan_all
-from journal._support.sizes import STREAM_BYTES_MAX
+from journal._base.format.packing import pack_u64
+from journal._base.format.records import OperationRecord
+from journal._base.format.tables import DATA_TABLES, INDEX_TABLES, STREAMS
+from journal._base.storage import KeyRange, Row, scan_all
+from journal._base.support.sizes import STREAM_BYTES_MAX
 from journal.values import Finding
 
 

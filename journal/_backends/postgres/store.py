@@ -28,8 +28,8 @@ from journal._backends.postgres.snapshot import SnapshotVerifier, open_snapshot
 from journal._backends.postgres.url import parse_url
 from journal._backends.postgres.writer import Writer
 from journal._backends.transfer import check_usable
-from journal._format.records import RestoredRow
-from journal._storage import (
+from journal._base.format.records import RestoredRow
+from journal._base.storage import (
     CLOSED,
     BatchReader,
     KeyRange,
@@ -40,7 +40,7 @@ from journal._storage import (
     prefix_end,
     read_restored,
 )
-from journal._support import processes
+from journal._base.support import processes
 from journal.errors import JournalError
 from journal.values import Finding
 

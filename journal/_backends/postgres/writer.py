@@ -39,8 +39,8 @@ from journal._backends.postgres.recent import RecentReads
 from journal._backends.postgres.schema import require_current
 from journal._backends.postgres.session import COMMIT, ServerSession, Version, Witness
 from journal._backends.rewrites import affected_positions, plan_rewrites
-from journal._format.records import INTENT, OperationRecord, StoredEffectEvent
-from journal._storage import Conflict, Decision, Pending, Reader, Receipt, Write, read_restored
+from journal._base.format.records import INTENT, OperationRecord, StoredEffectEvent
+from journal._base.storage import Conflict, Decision, Pending, Reader, Receipt, Write, read_restored
 from journal.errors import JournalBusyError, JournalClosedError, JournalFullError, JournalUnavailableError
 
 _BATCH_WRITES_MAX: Final = 256

@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 
 from journal import Journal
-from journal._audit.comparison import Discrepancy, LogAudit
+from journal._ops.audit.comparison import Discrepancy, LogAudit
 
 _LINES_PER_KILL_MAX = 8
 """A kill can cost the log lines of one commit, and no commit of the services has more records than this."""

@@ -7,9 +7,9 @@ from typing import Any
 
 import msgspec
 
-from journal._codec.errors import ValueRejectedError
-from journal._codec.payloads import Codec
-from journal._support.sizes import VALUE_BYTES_MAX
+from journal._base.codec.errors import ValueRejectedError
+from journal._base.codec.payloads import Codec
+from journal._base.support.sizes import VALUE_BYTES_MAX
 
 # These limits make a delivery fit in an event, and its ID in an effect key.
 _ID_BYTES_MAX = 512

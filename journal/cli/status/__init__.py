@@ -10,5 +10,5 @@ effects      uncertain, hung and duplicate effects, and permanent failures
 resolutions  the `journal resolve` commands that work for an effect or a group
 timers       failing, held and late timers
 
-The headline and most advice come from `journal._operator.reports`, because the web interface shows them too.
+The headline and most advice come from `journal._ops.reports`, because the web interface shows them too.
 """

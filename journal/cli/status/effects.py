@@ -9,13 +9,13 @@ from collections.abc import Iterator
 from datetime import datetime
 from typing import Final
 
-from journal._codec.text import format_count, format_duration, format_key
-from journal._effects import ledger
-from journal._effects.after_restore import logged_effects
-from journal._operator.reports.details import effect_detail, unwanted_groups
-from journal._operator.reports.effect_states import CONTINUED_ADVICE, state_of
-from journal._operator.reports.permanent_failures import IN_DOUBT_ADVICE, REPEATED_ADVICE, UNWANTED_ADVICE
-from journal._support.times import to_nanoseconds
+from journal._base.codec.text import format_count, format_duration, format_key
+from journal._base.support.times import to_nanoseconds
+from journal._engine.effects import ledger
+from journal._engine.effects.after_restore import logged_effects
+from journal._ops.reports.details import effect_detail, unwanted_groups
+from journal._ops.reports.effect_states import CONTINUED_ADVICE, state_of
+from journal._ops.reports.permanent_failures import IN_DOUBT_ADVICE, REPEATED_ADVICE, UNWANTED_ADVICE
 from journal.admin import Duplicate, EffectDetail, Status
 from journal.cli.consumers import dismiss_command
 from journal.cli.effects import duplicate_row, read_listed

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from journal._consumers.repairs.cursor_actions import needs_operator
-from journal._consumers.repairs.resolutions import needs_resolution
-from journal._operator.reports.effect_states import UNHANDLED_STATES, state_of
+from journal._engine.consumers.repairs.cursor_actions import needs_operator
+from journal._engine.consumers.repairs.resolutions import needs_resolution
+from journal._ops.reports.effect_states import UNHANDLED_STATES, state_of
 from journal.admin import CursorStatus
 from journal.cli.consumers import dismiss_command, retry_command
 from journal.cli.effects import read_listed

@@ -8,11 +8,11 @@ from functools import cached_property
 from typing import Final
 
 from journal import Key
-from journal._codec.text import format_second, one_line, shell_word, truncate
-from journal._operator.reports import labels
-from journal._operator.reports.details import UncertainEffects, uncertain_effects
-from journal._operator.reports.effect_states import ADVICE, state_of
-from journal._support.generics import T
+from journal._base.codec.text import format_second, one_line, shell_word, truncate
+from journal._base.support.generics import T
+from journal._ops.reports import labels
+from journal._ops.reports.details import UncertainEffects, uncertain_effects
+from journal._ops.reports.effect_states import ADVICE, state_of
 from journal.admin import Admin, EffectDetail
 from journal.cli.sections import print_paragraph, print_text
 from journal.cli.tables import Prose

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from journal import Key
-from journal._operator.reports.effect_states import state_of
-from journal._operator.reports.permanent_failures import consumed_event
+from journal._ops.reports.effect_states import state_of
+from journal._ops.reports.permanent_failures import consumed_event
 from journal.admin import EffectDetail
 from journal.cli.effects import read_listed, retire_command
 from journal.cli.output import format_excerpt

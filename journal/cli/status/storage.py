@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from journal._operator.reports.headline import is_outbox_overdue
+from journal._ops.reports.headline import is_outbox_overdue
 from journal.admin import Status
 from journal.cli.output import format_seconds
 from journal.cli.sections import print_paragraph, print_section, print_text

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from journal._operator.reports.timers import count_unlisted, find_problems, release_command
-from journal._support.times import to_nanoseconds
-from journal._timers.reports import summarize
+from journal._base.support.times import to_nanoseconds
+from journal._engine.timers.reports import summarize
+from journal._ops.reports.timers import count_unlisted, find_problems, release_command
 from journal.admin import Status
 from journal.cli.sections import print_facts, print_paragraph, print_section, print_text
 from journal.cli.status.report import Report

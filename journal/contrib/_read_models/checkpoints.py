@@ -10,15 +10,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from journal import _storage
-from journal._consumers.pages import Pager
-from journal._consumers.progress import lag, ownership
-from journal._consumers.progress.failures import StuckError
-from journal._format import packing
-from journal._format.records import CursorRow
-from journal._log import cursors, reading, restores, streams
-from journal._log.schemas import Schema
-from journal._primitives.requests import Callback, Context, Log, Read, Run, Steps
+from journal._base import storage
+from journal._base.format import packing
+from journal._base.format.records import CursorRow
+from journal._base.primitives.requests import Callback, Context, Log, Read, Run, Steps
+from journal._engine.consumers.pages import Pager
+from journal._engine.consumers.progress import lag, ownership
+from journal._engine.consumers.progress.failures import StuckError
+from journal._engine.log import cursors, reading, restores, streams
+from journal._engine.log.schemas import Schema
 from journal.contrib._read_models.tables import Checkpoint, Definition, EndedTransactionError, Tables, transaction
 from journal.errors import CompactedCursorError, InvalidOperationError
 from journal.values import Committed
@@ -91,7 +91,7 @@ class Checkpoints:
                 "Remove the cause, and then call rebuild()."
             )
 
-    def check_not_compacted(self, after: int, reader: _storage.Reader) -> None:
+    def check_not_compacted(self, after: int, reader: storage.Reader) -> None:
         """Raise `CompactedCursorError` if the read model needs a deleted event after a position."""
         model = self.model
         try:
@@ -180,7 +180,7 @@ class Checkpoints:
     def _rewind(self, position: int, *, needs_events: bool = False) -> Steps[None]:
         """Create the cursor, or move it back. Its owner can then no longer save any progress from before this call."""
 
-        def decide(reader: _storage.Reader, _: object) -> _storage.Write:
+        def decide(reader: storage.Reader, _: object) -> storage.Write:
             old = cursors.read_row(reader, self.model.name)
             self._check_name(old)
             if needs_events:
@@ -195,11 +195,11 @@ class Checkpoints:
             )
             rows = [(cursors.cursor_key(self.model.name), packing.encode(row))]
             # A read model may have to catch up before a full journal can be compacted.
-            return _storage.Write(rows=rows, space_class=_storage.SpaceClass.CLEANUP)
+            return storage.Write(rows=rows, space_class=storage.SpaceClass.CLEANUP)
 
-        yield _storage.Decision(decide)
+        yield storage.Decision(decide)
 
-    def _read_own_cursor(self, store: _storage.Store) -> CursorRow | None:
+    def _read_own_cursor(self, store: storage.Store) -> CursorRow | None:
         """Read the saved cursor. A read model may take over a projection's cursor, but only once that has stopped."""
         row = cursors.read_row(store, self.model.name)
         self._check_name(row)
@@ -229,7 +229,7 @@ class Checkpoints:
             )
 
 
-def _is_lost(stored: Checkpoint, reader: _storage.Reader) -> bool:
+def _is_lost(stored: Checkpoint, reader: storage.Reader) -> bool:
     """Return whether the tables have an event that the journal has lost."""
     head = reader.head()
     return stored.position > head or restores.surviving_cursor(reader, stored.position, head) != stored.position

@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, Final
 
-from journal._support import django_connections
-from journal._support.imports import is_instance
+from journal._base.support import django_connections
+from journal._base.support.imports import is_instance
 
 _FLUSHES_MAX: Final = 100
 """As in SQLAlchemy's `Session.commit`."""

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
-from journal._consumers.progress.failures import StuckError
+from journal._engine.consumers.progress.failures import StuckError
 from journal.contrib._read_models import names
 from journal.contrib._read_models.names import quote, split
 

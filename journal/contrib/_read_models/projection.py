@@ -6,12 +6,20 @@ import contextlib
 from functools import partial
 from typing import Final
 
-from journal._consumers.control import Control
-from journal._consumers.loop import sleep
-from journal._consumers.project import Projection
-from journal._log.cursors import READ_MODEL_KIND
-from journal._log.hooks import Hooks
-from journal._primitives.requests import Context, CursorChangedError, Log, Read, RoundAbortedError, Steps, StoppingError
+from journal._base.primitives.requests import (
+    Context,
+    CursorChangedError,
+    Log,
+    Read,
+    RoundAbortedError,
+    Steps,
+    StoppingError,
+)
+from journal._engine.consumers.control import Control
+from journal._engine.consumers.loop import sleep
+from journal._engine.consumers.project import Projection
+from journal._engine.log.cursors import READ_MODEL_KIND
+from journal._engine.log.hooks import Hooks
 from journal.contrib._read_models.checkpoints import Checkpoints
 from journal.contrib._read_models.tables import Checkpoint
 from journal.errors import CompactedCursorError

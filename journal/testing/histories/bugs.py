@@ -9,9 +9,9 @@ from __future__ import annotations
 from typing import Final
 
 from journal import Intent, NotPerformed
-from journal._effects.options import options_of
-from journal._support.causes import exception_chain
-from journal._support.marks import SHREDDED, WRAPPER, has_mark
+from journal._base.support.causes import exception_chain
+from journal._base.support.marks import SHREDDED, WRAPPER, has_mark
+from journal._engine.effects.options import options_of
 
 _BUGS: Final = (AttributeError, LookupError, NameError, TypeError)
 

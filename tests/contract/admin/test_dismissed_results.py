@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from journal import Committed, EffectFailedError, EffectUnresolvedError, Intent, Journal, NotPerformed
-from journal._consumers.repairs import cursor_actions
+from journal._engine.consumers.repairs import cursor_actions
 from journal.admin import Admin
 from tests.support.operators import BY
 from tests.support.stubs import Stub, unused

@@ -6,14 +6,9 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from journal import (
-    EffectFailedError,
-    Journal,
-    Key,
-    NotPerformed,
-)
-from journal._effects import late_records
-from journal._format.records import ACCEPTED, VIA_RUN, StoredEffectEvent
+from journal import EffectFailedError, Journal, Key, NotPerformed
+from journal._base.format.records import ACCEPTED, VIA_RUN, StoredEffectEvent
+from journal._engine.effects import late_records
 from journal.admin import Admin
 from journal.errors import EffectConflictError, EffectPrunedError, InvalidCompactionError
 from tests.support.incident import report_success_late

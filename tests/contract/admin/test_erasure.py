@@ -9,8 +9,8 @@ import pytest
 
 import journal
 from journal import AlreadyCommitted, Committed, Intent, Journal, Key, NotPerformed, Uncertain
-from journal._format.packing import pack_u64
-from journal._format.tables import REFUSED
+from journal._base.format.packing import pack_u64
+from journal._base.format.tables import REFUSED
 from journal.admin import Admin
 from journal.errors import EffectConflictError, EffectPrunedError, InvalidCompactionError
 from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain

@@ -9,7 +9,7 @@ import pytest
 
 import journal
 from journal import Intent, Journal, NotPerformed, Uncertain
-from journal._storage import OwnerStatus
+from journal._base.storage import OwnerStatus
 from journal.admin import Admin
 from journal.errors import EffectInFlightError
 from tests.support.journals import phases

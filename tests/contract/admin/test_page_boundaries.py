@@ -19,7 +19,7 @@ def test_every_refusal_is_listed(j: Journal, monkeypatch: pytest.MonkeyPatch) ->
 
     j.append_all("orders", ORDERS)
     j.recover("mailer", intents=intents, start="beginning")
-    monkeypatch.setattr("journal._storage.PAGE_BYTES_MAX", 1)
+    monkeypatch.setattr("journal._base.storage.PAGE_BYTES_MAX", 1)
 
     assert sorted(str(each.record.key) for each in j.admin.attention(failed=True)) == NAMES
 
@@ -31,7 +31,7 @@ def test_timeline_searches_every_stream(j: Journal) -> None:
 
 
 def test_every_event_of_a_stream_is_erased(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._log.reading.envelopes.__defaults__", (PAGE_SIZE,))
+    monkeypatch.setattr("journal._engine.log.reading.envelopes.__defaults__", (PAGE_SIZE,))
     j.append_all("ann", ORDERS)
 
     assert j.admin.erase_stream("ann", **BY) == len(NAMES)

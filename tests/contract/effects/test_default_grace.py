@@ -10,7 +10,7 @@ import pytest
 
 import journal
 from journal import Accepted, Committed, EffectUnresolvedError, Intent, Journal, NotPerformed, Retry, Uncertain
-from journal._support.times import to_datetime
+from journal._base.support.times import to_datetime
 from tests.contract.conftest import Facade
 from tests.support.cli import json_logger
 from tests.support.consumers import run_consumer

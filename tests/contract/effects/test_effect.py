@@ -10,15 +10,7 @@ from typing import Any
 import pytest
 
 import journal
-from journal import (
-    Accepted,
-    EffectFailedError,
-    EffectUnresolvedError,
-    Found,
-    Journal,
-    NotPerformed,
-    Uncertain,
-)
+from journal import Accepted, EffectFailedError, EffectUnresolvedError, Found, Journal, NotPerformed, Uncertain
 from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain, phases
 from tests.support.peer import Peer
 from tests.support.stubs import START_TIME, Boom, Clock, Stub, unused

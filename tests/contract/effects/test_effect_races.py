@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 import journal
 from journal import Accepted, EffectUnresolvedError, Intent, Journal, NotPerformed, Uncertain
-from journal._storage import OwnerStatus, Pending, Row, Write
+from journal._base.storage import OwnerStatus, Pending, Row, Write
 from journal.errors import CorruptRecordError, EffectConflictError, EffectInFlightError, JournalFullError
 from tests.support.journals import accept, leave_failed, leave_open, phases
 from tests.support.stubs import Boom, Clock, Stub, unused

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from journal import Journal, NotPerformed, Uncertain
-from journal._support.times import to_nanoseconds
+from journal._base.support.times import to_nanoseconds
 from tests.support.journals import Key, accept, leave_failed, leave_open, leave_uncertain, phases
 from tests.support.stubs import START, Clock, Stub, unused
 

@@ -8,12 +8,7 @@ from typing import Any
 import pytest
 
 import journal
-from journal import (
-    EffectFailedError,
-    EffectUnresolvedError,
-    Intent,
-    Journal,
-)
+from journal import EffectFailedError, EffectUnresolvedError, Intent, Journal
 from tests.support.journals import phases
 
 

@@ -5,9 +5,9 @@ from typing import Any
 import msgspec
 
 import journal
-from journal._format.packing import pack_u64
-from journal._format.tables import OUTBOX
-from journal._storage import Pending, Write
+from journal._base.format.packing import pack_u64
+from journal._base.format.tables import OUTBOX
+from journal._base.storage import Pending, Write
 from tests.support.outbox import stored_entry
 from tests.support.postgres import connect
 

@@ -192,7 +192,7 @@ def test_stream_that_keeps_changing_raises_sequence_conflict(
 def test_events_are_stored_if_the_epoch_leaves_the_cache_during_the_command(
     open_bank: Open, races: Races, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("journal._log.hooks.EPOCHS_CACHED_MAX", 1)
+    monkeypatch.setattr("journal._engine.log.hooks.EPOCHS_CACHED_MAX", 1)
     bank = open_bank()
     bank.append("bob", 1, op_id="opening")
     bank.store.reset("bob")

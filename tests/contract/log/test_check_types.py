@@ -11,8 +11,8 @@ import pydantic
 import pytest
 
 import journal
-from journal._format.tables import META
-from journal._storage import scan_all
+from journal._base.format.tables import META
+from journal._base.storage import scan_all
 from journal.errors import JournalFullError
 from tests.support import rows
 from tests.support.models import LIBRARIES, dataclass, pydantic_model, struct
@@ -234,7 +234,7 @@ def test_type_that_no_event_has_can_still_be_edited(deploy: Deploy) -> None:
 
 
 def test_type_counts_as_used_if_the_search_gives_up(open_journal: Open, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._evolution.review._SEARCH_PAGES_MAX", 1)
+    monkeypatch.setattr("journal._engine.evolution.review._SEARCH_PAGES_MAX", 1)
     with open_journal(events=Sold | Other) as j:
         j.append_all("others", [(str(number), Other()) for number in range(300)])
 

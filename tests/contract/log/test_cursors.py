@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from journal import Intent, Journal
-from journal._consumers.repairs import cursor_actions
-from journal._log.cursors import cursor_key
+from journal._engine.consumers.repairs import cursor_actions
+from journal._engine.log.cursors import cursor_key
 from journal.errors import (
     CompactedCursorError,
     CorruptRecordError,

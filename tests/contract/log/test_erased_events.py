@@ -7,7 +7,7 @@ import pytest
 
 import journal
 from journal import AlreadyCommitted, IdentityConflictError, Journal, StateErasedError
-from journal._retention import compaction
+from journal._ops.retention import compaction
 from tests.support.operators import BY
 from tests.support.postgres import connect
 from tests.support.races import Races

@@ -13,8 +13,8 @@ import pytest
 
 import journal
 from journal import Journal
-from journal._format.tables import PENDING_TIMERS, TIMER_LISTS
-from journal._storage import Write, scan_all
+from journal._base.format.tables import PENDING_TIMERS, TIMER_LISTS
+from journal._base.storage import Write, scan_all
 from journal.values import Finding
 from tests.support import models
 

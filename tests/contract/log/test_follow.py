@@ -32,7 +32,7 @@ def test_follow_yields_stored_and_then_new_operations(j: Journal) -> None:
 
 def test_append_wakes_the_followers_of_its_journal_without_a_poll(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
     sleeping: set[object] = set()
-    monkeypatch.setattr("journal._runtime.watcher.Watcher._poll", staticmethod(sleeping.update))
+    monkeypatch.setattr("journal._engine.runtime.watcher.Watcher._poll", staticmethod(sleeping.update))
     of_chat = BackgroundCall(lambda: next(j.follow("chat", after=0)))
     of_all = BackgroundCall(lambda: next(j.follow(after=0)))
     waiting = BackgroundCall(lambda: j._wait(0))

@@ -208,7 +208,7 @@ def test_new_streams_cause_no_guess_about_an_old_one_in_the_same_command(
 def test_counts_of_generated_commands_are_bounded(
     bank: Journal, other: Journal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("journal._log.empty_loads._STREAKS_MAX", 3)
+    monkeypatch.setattr("journal._engine.log.empty_loads._STREAKS_MAX", 3)
     for name in "abc":
         generated = FunctionType(act.__code__, globals())
         generated.__qualname__ = name

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from journal import Journal
-from journal._format.packing import pack_u64
-from journal._format.tables import OUTBOX, REFUSED, UNCHECKED
+from journal._base.format.packing import pack_u64
+from journal._base.format.tables import OUTBOX, REFUSED, UNCHECKED
 from tests.contract.conftest import Facade, SyncFacade
 from tests.support.outbox import stored_entry
 from tests.support.rows import commit
@@ -93,7 +93,7 @@ def test_malformed_entry_blocks_nothing_and_can_be_listed_and_discarded(plant: P
 
 
 def test_value_above_the_limit_is_malformed(plant: Plant, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._support.sizes.VALUE_BYTES_MAX", 3)
+    monkeypatch.setattr("journal._base.support.sizes.VALUE_BYTES_MAX", 3)
     j = plant(stored_entry(payload=b"1234"))
 
     assert j.drain() == 0

@@ -10,7 +10,7 @@ import pytest
 
 import journal
 from journal import AlreadyCommitted, Committed, IdentityConflictError, Intent, Journal
-from journal._runtime.locations import move
+from journal._ops.locations import move
 from tests.support.stubs import RecordingLogger
 
 IDS = {"correlation_id": "request-7", "traceparent": "00-ab-cd-01"}

@@ -8,11 +8,11 @@ import msgspec
 import pytest
 
 import journal
-from journal._format.packing import encode, pack_u64
-from journal._format.records import OutboxRow
-from journal._format.tables import OUTBOX
-from journal._log import outbox, outbox_entries
-from journal._storage import Pending, Row, Write
+from journal._base.format.packing import encode, pack_u64
+from journal._base.format.records import OutboxRow
+from journal._base.format.tables import OUTBOX
+from journal._base.storage import Pending, Row, Write
+from journal._engine.log import outbox, outbox_entries
 from tests.support.cli import json_logger, run
 
 SUM = journal.Reducer(initial=lambda: 0, apply=lambda total, number: total + number, type=int)

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 import journal
 from journal import Journal, Reducer, StateErasedError
-from journal._log.snapshots import StateLoader
+from journal._engine.log.snapshots import StateLoader
 from journal.errors import CompactedCursorError, InvalidCursorError
 from tests.support.operators import BY
 from tests.support.races import Races

@@ -11,7 +11,7 @@ import pytest
 
 import journal
 from journal import Journal
-from journal._storage import PAGE_BYTES_MAX, PAGE_RECORDS
+from journal._base.storage import PAGE_BYTES_MAX, PAGE_RECORDS
 from journal.errors import CompactedCursorError, InvalidCursorError, InvalidOperationError
 
 Open = Callable[..., Journal]

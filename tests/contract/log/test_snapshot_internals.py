@@ -9,7 +9,7 @@ import pytest
 
 import journal
 from journal import AlreadyCommitted, IdentityConflictError, Journal, Reducer, SequenceConflictError
-from journal._format.records import CompactionRecord
+from journal._base.format.records import CompactionRecord
 from journal.errors import CorruptRecordError
 from journal.values import Loaded
 from tests.support.accounts import Account, apply_entry, put, summing

@@ -15,7 +15,7 @@ import pytest
 
 import journal
 from journal import Committed, IdentityConflictError, Intent, Journal, Reducer, SequenceConflictError
-from journal._storage import PAGE_RECORDS
+from journal._base.storage import PAGE_RECORDS
 from journal.errors import CorruptRecordError, InvalidCompactionError, InvalidOperationError, OperationRefusedError
 from journal.values import Loaded
 from tests.support.accounts import Account, apply_entry, put, summing

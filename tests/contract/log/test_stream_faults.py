@@ -12,12 +12,12 @@ from msgspec.structs import replace
 import journal
 from journal import Journal
 from journal._backends.lmdb.format import RANGES, log_key
-from journal._format.packing import encode, pack_u64
-from journal._format.records import CompactionRecord, DeletionRow
-from journal._format.tables import DELETIONS, EPOCHS, FLOORS, STREAMS
-from journal._retention import pruning
-from journal._runtime import state_cache
-from journal._storage import PAGE_RECORDS
+from journal._base.format.packing import encode, pack_u64
+from journal._base.format.records import CompactionRecord, DeletionRow
+from journal._base.format.tables import DELETIONS, EPOCHS, FLOORS, STREAMS
+from journal._base.storage import PAGE_RECORDS
+from journal._engine.runtime import state_cache
+from journal._ops.retention import pruning
 from journal.errors import (
     CompactedCursorError,
     CorruptRecordError,
@@ -220,7 +220,7 @@ def test_compaction_can_be_overtaken_by_another(j: Journal) -> None:
 def test_load_restarts_if_operations_are_dropped_concurrently(
     j: Journal, action: Any, balance: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("journal._log.snapshots._AHEAD_RECORDS", 0)  # so that PostgreSQL needs a second read
+    monkeypatch.setattr("journal._engine.log.snapshots._AHEAD_RECORDS", 0)  # so that PostgreSQL needs a second read
     clear_state_cache(j)
     before_call(j, "read_operations", lambda: (action(j), j.store.compact("s", 3)))
 
@@ -324,7 +324,7 @@ def test_evicted_state_is_recomputed(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_evicted_epoch_is_read_again(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._log.hooks.EPOCHS_CACHED_MAX", 1)
+    monkeypatch.setattr("journal._engine.log.hooks.EPOCHS_CACHED_MAX", 1)
     put(j, 1, stream="t")
     for stream in "st":
         j.store.reset(stream)
@@ -335,7 +335,7 @@ def test_evicted_epoch_is_read_again(j: Journal, monkeypatch: pytest.MonkeyPatch
 
 
 def test_long_keys_with_common_prefix_stay_sorted_across_pages(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._storage.PAGE_RECORDS", 2)
+    monkeypatch.setattr("journal._base.storage.PAGE_RECORDS", 2)
     keys = sorted(["a", "z", *("x" * length + end for length in (477, 478, 479, 600) for end in ("", *"abcde"))])
     for number, key in enumerate(keys):
         (accept if number % 3 else leave_open)(j, key)

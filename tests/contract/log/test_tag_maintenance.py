@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from journal import Journal, Tag, Transaction
-from journal._format.packing import pack_u64
-from journal._format.tables import TAG_COMPLETE, TAG_MARKS, tag_value_key
-from journal._runtime.group_commit import GroupCommit
-from journal._storage import scan_all
+from journal._base.format.packing import pack_u64
+from journal._base.format.tables import TAG_COMPLETE, TAG_MARKS, tag_value_key
+from journal._base.storage import scan_all
+from journal._engine.runtime.group_commit import GroupCommit
 from journal.errors import CompactedCursorError, InvalidCompactionError, JournalBusyError, JournalFullError
 from tests.support import lmdb_files, rows
 from tests.support.operators import BY

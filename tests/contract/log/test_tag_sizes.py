@@ -8,7 +8,7 @@ from msgspec import Struct
 
 import journal
 from journal import Journal, Tag
-from journal._log.tags import appending, building, marks
+from journal._engine.log.tags import appending, building, marks
 from journal.errors import InvalidOperationError
 from tests.support.threads import BackgroundCall
 from tests.support.usernames import WRITE_METHODS, write

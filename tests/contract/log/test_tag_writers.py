@@ -10,7 +10,7 @@ import pytest
 
 import journal
 from journal import Journal, Refused
-from journal._log import append, checks
+from journal._engine.log import append, checks
 from journal.errors import InvalidOperationError, JournalBusyError
 from tests.support.interpreter import Interpreter
 from tests.support.races import Races

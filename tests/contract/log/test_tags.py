@@ -12,7 +12,7 @@ import pytest
 
 import journal
 from journal import Journal, Reducer, Refused, SequenceConflictError, Tag, Transaction
-from journal._log.tags import building, marks, reading
+from journal._engine.log.tags import building, marks, reading
 from journal.errors import InvalidCursorError, InvalidOperationError
 from tests.contract.log.posts import Event, Pinned, Posted, Viewed, by_topic, positions, times_behind
 from tests.support.postgres import connect, sql

@@ -11,13 +11,8 @@ import pytest
 
 import journal
 from journal import Accepted, EffectUnresolvedError, Intent, Journal, NotPerformed
-from journal._support.times import to_datetime
-from journal.errors import (
-    CompactedCursorError,
-    EffectPrunedError,
-    JournalClosedError,
-    JournalUsageError,
-)
+from journal._base.support.times import to_datetime
+from journal.errors import CompactedCursorError, EffectPrunedError, JournalClosedError, JournalUsageError
 from journal.values import Cursor, Restored
 from tests.support.journals import accept, leave_failed, leave_open, phases
 from tests.support.peer import Peer

@@ -13,8 +13,8 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal, NotPerformed
-from journal._retention import compaction
-from journal._retention.deletion import Deletion
+from journal._ops.retention import compaction
+from journal._ops.retention.deletion import Deletion
 from journal.errors import CompactedCursorError, EffectPrunedError, JournalError, JournalFullError, JournalUsageError
 from journal.values import ForgottenEvents
 from tests.contract.conftest import FACADES, Facade
@@ -107,7 +107,7 @@ def test_effect_that_ran_for_another_event_stays(j: Journal, clock: Clock) -> No
 
 def test_event_with_many_steps_loses_them_all(j: Journal, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
     for module in ("deletion", "forgetting"):
-        monkeypatch.setattr(f"journal._retention.{module}.ROWS_PER_PREFIX_MAX", 2)
+        monkeypatch.setattr(f"journal._ops.retention.{module}.ROWS_PER_PREFIX_MAX", 2)
     event = add(j)
     for number in range(3):
         j.step(event.effect_key(f"draw-{number}"), lambda: "old")
@@ -279,7 +279,7 @@ def test_unfinished_effect_keeps_the_rest_of_its_stream(j: Journal, clock: Clock
 
 
 def test_stream_is_still_kept_in_later_batches(j: Journal, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._retention.forgetting.BATCH_ROWS_MAX", 1)
+    monkeypatch.setattr("journal._ops.retention.forgetting.BATCH_ROWS_MAX", 1)
     leave_open(j, add(j, "first").effect_key("send"))
     j.append_all("mail/a", [(str(number), {}) for number in range(40)])
     catch_up(j)

@@ -9,7 +9,7 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal, Reducer, Tag
-from journal._log import past_states
+from journal._engine.log import past_states
 from journal.errors import CompactedCursorError
 from tests.support.consumers import run_projection
 from tests.support.races import Races

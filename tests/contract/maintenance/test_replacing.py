@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from journal import Accepted, Journal
-from journal._support import system
+from journal._base.support import system
 from journal.errors import JournalBusyError, JournalUsageError
 from tests.support.journals import accept, data_file, leave_failed, leave_uncertain, phases
 from tests.support.peer import Peer

@@ -10,7 +10,7 @@ from tests.support.threads import TIMEOUT_SECONDS
 
 @pytest.fixture
 def payroll(open_journal: Callable[..., Journal], monkeypatch: pytest.MonkeyPatch) -> Iterator[Payroll]:
-    monkeypatch.setattr("journal._consumers.control._STOP_SECONDS", TIMEOUT_SECONDS)
+    monkeypatch.setattr("journal._engine.consumers.control._STOP_SECONDS", TIMEOUT_SECONDS)
     log = RecordingLogger()
     payroll = Payroll(open_journal(logger=log), log)
     yield payroll

@@ -16,8 +16,9 @@ import pytest
 from msgspec.structs import replace
 
 import journal
-from journal import Committed, Execute, Intent, Journal, NotPerformed, Retry, Transaction, _storage
-from journal._format import packing, tables
+from journal import Committed, Execute, Intent, Journal, NotPerformed, Retry, Transaction
+from journal._base import storage
+from journal._base.format import packing, tables
 from journal.admin import Admin
 from journal.errors import EffectConflictError, JournalBusyError
 from recovery import Stop
@@ -386,14 +387,14 @@ def test_allowing_changes_through_a_harmless_one_stops_at_the_next(payroll: Payr
 
 
 def test_command_with_a_random_stream_stops_although_a_stored_row_allows_its_change(payroll: Payroll) -> None:
-    def allow_changed_commands(reader: _storage.Reader, _: object) -> _storage.Write:
-        restore = _storage.read_restored(reader)
+    def allow_changed_commands(reader: storage.Reader, _: object) -> storage.Write:
+        restore = storage.read_restored(reader)
         assert restore
         allowed = replace(restore, ignored_changes={"command": reader.head()})
-        return _storage.Write(rows=[(tables.RESTORED_KEY, packing.encode(allowed))])
+        return storage.Write(rows=[(tables.RESTORED_KEY, packing.encode(allowed))])
 
     def commit() -> Any:
-        yield _storage.Decision(allow_changed_commands)
+        yield storage.Decision(allow_changed_commands)
 
     payroll.j.execute(pay_in_new_stream, "bob", key="may")
     payroll.lose_disk()

@@ -11,7 +11,7 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal, Retry, errors
-from journal._consumers import loop
+from journal._engine.consumers import loop
 from tests.support.consumers import run_consumer
 from tests.support.cursors import delete_running_cursor
 from tests.support.peer import Peer
@@ -188,7 +188,7 @@ def test_failed_effect_is_orphaned_for_others_only_once_its_cursor_is_deleted(op
 def test_backlog_costs_two_commits_per_event_and_waiting_costs_none(
     j: Journal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("journal._consumers.progress.positions.SKIP_RECORDS", 150)
+    monkeypatch.setattr("journal._engine.consumers.progress.positions.SKIP_RECORDS", 150)
     *_, last = j.append_all("orders", [(str(number), 1) for number in range(60)])
     before = j.store.stats().commits
     consume(j, send := Stub("sent"))

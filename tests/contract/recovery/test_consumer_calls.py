@@ -9,8 +9,8 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal, Retry
-from journal._consumers.progress.ownership import OwnedCursor
-from journal._primitives.requests import Callback, Steps
+from journal._base.primitives.requests import Callback, Steps
+from journal._engine.consumers.progress.ownership import OwnedCursor
 from tests.support.consumers import run_consumer
 from tests.support.cursors import delete_running_cursor
 from tests.support.stubs import RecordingLogger, Stub
@@ -99,7 +99,7 @@ def test_projection_continues_after_its_function_raises_a_cancellation(open_jour
 
 
 def test_closing_under_a_busy_consumer_is_not_a_failure(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._consumers.control._STOP_SECONDS", 0.05)  # `close` waits this long in vain.
+    monkeypatch.setattr("journal._engine.consumers.control._STOP_SECONDS", 0.05)  # `close` waits this long in vain.
     logger = RecordingLogger()
     reported: list[BaseException] = []
     j = journal.open(path, create=True, logger=logger, on_error=reported.append)

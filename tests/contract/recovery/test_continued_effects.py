@@ -49,8 +49,8 @@ def counts(j: Journal) -> tuple[bool, int, int]:
 @pytest.fixture
 def short_log_end(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let 40 events stand for the heavy traffic that pushes an effect out of the log's end."""
-    monkeypatch.setattr("journal._operator.reports.runs._RECENT_RECORDS", (32,))
-    monkeypatch.setattr("journal._operator.reports.runs._SEARCH_PAGE_RECORDS", 16)
+    monkeypatch.setattr("journal._ops.reports.runs._RECENT_RECORDS", (32,))
+    monkeypatch.setattr("journal._ops.reports.runs._SEARCH_PAGE_RECORDS", 16)
 
 
 def test_continued_effects_are_a_warning_at_any_number_and_age(j: Journal, clock: Clock) -> None:

@@ -19,7 +19,7 @@ from journal import (
     Settled,
     Transaction,
 )
-from journal._consumers.repairs import cursor_actions
+from journal._engine.consumers.repairs import cursor_actions
 from journal.admin import CursorStatus
 from journal.errors import EffectConflictError
 from tests.support.operators import BY

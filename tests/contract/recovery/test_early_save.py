@@ -7,9 +7,9 @@ import pytest
 
 import journal
 from journal import Committed, Intent, NotPerformed
-from journal._consumers.concurrent.coordinator import Coordinator
-from journal._consumers.progress.cursor_rows import CursorView
-from journal._storage import Write
+from journal._base.storage import Write
+from journal._engine.consumers.concurrent.coordinator import Coordinator
+from journal._engine.consumers.progress.cursor_rows import CursorView
 from tests.contract.recovery.payroll import BY, Payroll
 from tests.support.races import Races
 from tests.support.stubs import RecordingLogger, Stub
@@ -36,7 +36,7 @@ def shared(monkeypatch: pytest.MonkeyPatch) -> set[int]:
         return write
 
     monkeypatch.setattr(CursorView, "_add_early_save", record)
-    monkeypatch.setattr("journal._consumers.concurrent.saver._CAUGHT_UP_SAVE_SECONDS", 3_600)
+    monkeypatch.setattr("journal._engine.consumers.concurrent.saver._CAUGHT_UP_SAVE_SECONDS", 3_600)
     return positions
 
 

@@ -9,7 +9,7 @@ import pytest
 
 import journal
 from journal import Committed, EffectFailedError, EffectUnresolvedError, Intent, Journal, Retry
-from journal._runtime.threads import LoopWakeup, ThreadCall, ThreadPool
+from journal._engine.runtime.threads import LoopWakeup, ThreadCall, ThreadPool
 from journal.testing import fake_attempt
 from tests.support.journals import leave_open
 from tests.support.stubs import RecordingLogger, Stub, unused

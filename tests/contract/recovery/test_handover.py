@@ -10,8 +10,8 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal, Retry
-from journal._log.cursors import read_row
-from journal._timers import polling
+from journal._engine.log.cursors import read_row
+from journal._engine.timers import polling
 from journal.errors import InvalidOperationError
 from journal.testing import ManualClock
 from journal.values.admin import CursorStatus

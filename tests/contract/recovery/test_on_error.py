@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from journal import Committed, EffectUnresolvedError, Intent, Journal, JournalError, NotPerformed, Refused, Retry
-from journal._format.tables import TIMER_HOOKS, TIMER_LISTS
-from journal._storage import Write
+from journal._base.format.tables import TIMER_HOOKS, TIMER_LISTS
+from journal._base.storage import Write
 from journal.errors import CorruptRecordError, JournalBusyError
 from tests.support.stubs import Boom, RecordingLogger, Stub, raising
 from tests.support.threads import wait_until

@@ -22,7 +22,9 @@ def log() -> RecordingLogger:
 @pytest.fixture
 def airline(open_journal: Callable[..., Journal], log: RecordingLogger, monkeypatch: pytest.MonkeyPatch) -> Airline:
     # Probes are usually a minute apart at most, which would hide that a healthy event has waited for one.
-    monkeypatch.setattr("journal._consumers.concurrent.coordinator._pause", lambda _, retry, count: retry.delay(count))
+    monkeypatch.setattr(
+        "journal._engine.consumers.concurrent.coordinator._pause", lambda _, retry, count: retry.delay(count)
+    )
     monkeypatch.setattr("recovery.scheduling.breaker.PROBE_DELAY_SECONDS_MAX", HOUR)
     return Airline(open_journal(logger=log), log)
 

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from journal import Committed, Intent, NotPerformed
-from journal._consumers.loop import Consumer
+from journal._engine.consumers.loop import Consumer
 from tests.contract.recovery.payroll import BY, QUICK, Payroll
 from tests.support.async_adapter import blocking
 from tests.support.postgres import connect

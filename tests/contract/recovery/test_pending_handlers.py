@@ -5,7 +5,7 @@ from collections.abc import Callable
 import pytest
 
 import journal
-from journal._effects import ledger
+from journal._engine.effects import ledger
 from journal.errors import JournalBusyError
 from tests.support.cli import run
 from tests.support.trips import COMPENSATED, Agency

@@ -61,7 +61,7 @@ def test_pages_are_whole_commits(j: Journal, clock: Clock, commits: list[int], p
 def test_events_that_were_read_ahead_are_dropped_after_a_change(
     j: Journal, clock: Clock, monkeypatch: pytest.MonkeyPatch, change: str
 ) -> None:
-    monkeypatch.setattr("journal._log.pacing.FRESH_SECONDS", 3600)
+    monkeypatch.setattr("journal._engine.log.pacing.FRESH_SECONDS", 3600)
     for _ in range(4):
         j.append_all(str(clock.advance()), [(str(number), number) for number in range(130)])
     view = View()
@@ -73,7 +73,7 @@ def test_events_that_were_read_ahead_are_dropped_after_a_change(
         if len(unsaved) != 2:
             return
         if change == "slow":
-            monkeypatch.setattr("journal._log.pacing.FRESH_SECONDS", 0)
+            monkeypatch.setattr("journal._engine.log.pacing.FRESH_SECONDS", 0)
         elif change == "emptied":
             view.clear()
         else:

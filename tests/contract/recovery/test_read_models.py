@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 from journal import Committed, Journal, Retry
-from journal._consumers.control import Control
-from journal._consumers.pages import Pager
+from journal._engine.consumers.control import Control
+from journal._engine.consumers.pages import Pager
 from journal.contrib import sql
 from journal.contrib._read_models.checkpoints import Checkpoints
 from journal.contrib._read_models.projection import SqlProjection

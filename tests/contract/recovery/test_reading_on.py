@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from journal import Committed, Intent, Journal, NotPerformed, Retry
-from journal._consumers.concurrent import coordinator
-from journal._consumers.events.concurrent_source import ConcurrentSource
-from journal._consumers.progress.ownership import OwnedCursor
+from journal._engine.consumers.concurrent import coordinator
+from journal._engine.consumers.events.concurrent_source import ConcurrentSource
+from journal._engine.consumers.progress.ownership import OwnedCursor
 from recovery.halts import Halt, Halts
 from recovery.workers import Workers
 from tests.support.postgres import connect
@@ -68,7 +68,7 @@ class Bank:
         return self.j.consumer("bank", start="beginning", ordered_by=self._customer, **defaults | options)
 
     def save_every(self, seconds: float) -> None:
-        self._patch.setattr("journal._consumers.concurrent.saver.SAVE_SECONDS", seconds)
+        self._patch.setattr("journal._engine.consumers.concurrent.saver.SAVE_SECONDS", seconds)
 
     def give_it_time(self) -> None:
         """Wait until the consumer has checked its cursor several times, and so has had the chance to read on."""
@@ -80,7 +80,7 @@ class Bank:
 
 @pytest.fixture
 def bank(open_journal: Open, monkeypatch: pytest.MonkeyPatch) -> Iterator[Bank]:
-    monkeypatch.setattr("journal._consumers.control._STOP_SECONDS", TIMEOUT_SECONDS)
+    monkeypatch.setattr("journal._engine.consumers.control._STOP_SECONDS", TIMEOUT_SECONDS)
     log = RecordingLogger()
     bank = Bank(open_journal(logger=log), log, monkeypatch)
     yield bank
@@ -133,7 +133,7 @@ def test_entry_of_the_outbox_starts_beside_a_slow_effect(
     with facade.open(postgres_url, create=True) as j:
         bank = Bank(j, RecordingLogger(), monkeypatch)
         bank.save_every(HOUR)
-        monkeypatch.setattr("journal._runtime.watcher._TURN_SECONDS", HOUR)
+        monkeypatch.setattr("journal._engine.runtime.watcher._TURN_SECONDS", HOUR)
         with bank.consumer(), connect(postgres_url) as connection:
             slow = bank.start_slow("ann charge")
             for request in ("bob charge", "cat charge"):
@@ -362,7 +362,7 @@ def test_event_that_ends_just_before_the_sleep_is_noticed(
     bank: Bank, races: Races, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     bank.save_every(HOUR)
-    monkeypatch.setattr("journal._runtime.watcher.Watcher._poll", Stub(None))
+    monkeypatch.setattr("journal._engine.runtime.watcher.Watcher._poll", Stub(None))
     slow = bank.hold("ann charge")
     position = bank.append("ann charge")
     handed_back = Stub(None)

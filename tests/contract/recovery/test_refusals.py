@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from journal import Accepted, Committed, EffectUnresolvedError, Intent, Journal, NotPerformed, Settled
-from journal._support.marks import INCONCLUSIVE, add_mark
-from journal._support.times import to_datetime
+from journal._base.support.marks import INCONCLUSIVE, add_mark
+from journal._base.support.times import to_datetime
 from journal.testing import ManualClock
 from journal.values import EffectRecord
 from tests.support.stubs import Boom, RecordingLogger, Stub

@@ -89,7 +89,7 @@ def test_crash_during_the_repeat_does_not_let_the_effect_give_up(open_journal: C
     j = open_journal(grace=60)
     j = getattr(j, "sync", j)
     recover(j, Stub(UNSTORABLE))
-    with mock.patch("journal._effects.endings.end_intent", return_value=[]), pytest.raises(Crash):
+    with mock.patch("journal._engine.effects.endings.end_intent", return_value=[]), pytest.raises(Crash):
         recover(j, Stub(Crash()))  # As in a crash, nothing ends the intent.
 
     recover(j, Stub(), reconcile=Stub(NotPerformed()), give_up_if=lambda: True)

@@ -13,7 +13,7 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal, Retry, RetryAfter
-from journal._support.times import to_datetime
+from journal._base.support.times import to_datetime
 from journal.testing import ManualClock
 from tests.support.consumers import run_consumer
 from tests.support.postgres import connect

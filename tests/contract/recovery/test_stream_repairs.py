@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import astuple
 
 from journal import Accepted, Committed, Intent, Journal, NotPerformed, RetryAfter
-from journal._consumers.repairs import cursor_actions
-from journal._operator.actions.streams import StreamRepair
+from journal._engine.consumers.repairs import cursor_actions
+from journal._ops.actions.streams import StreamRepair
 from journal.admin import StreamChange
 from journal.errors import InvalidCompactionError
 from tests.support.races import Races
@@ -22,7 +22,7 @@ ANN = [f"ann-{number}" for number in range(1, 6)]
 
 @pytest.fixture
 def tenants(open_journal: Callable[..., Journal], monkeypatch: pytest.MonkeyPatch) -> Tenants:
-    monkeypatch.setattr("journal._operator.actions.streams.ROWS_PER_COMMIT", 2)
+    monkeypatch.setattr("journal._ops.actions.streams.ROWS_PER_COMMIT", 2)
     return Tenants(open_journal())
 
 

@@ -11,15 +11,15 @@ from msgspec.structs import replace
 
 import journal
 from journal import Accepted, Committed, Intent, Journal, NotPerformed, RetryAfter, errors
-from journal._consumers.concurrent.saver import Saver
-from journal._consumers.progress import deferred
-from journal._consumers.progress.cursor_rows import CursorView
-from journal._consumers.repairs.known_actions import KnownActions
-from journal._format.packing import encode
-from journal._format.tables import DEFERRED_EVENTS, FAILED_EVENTS, RESOLVED_EVENTS, WAITING
-from journal._log.cursors import cursor_key, read_row
-from journal._storage import Write, scan_all
-from journal._support.times import to_datetime
+from journal._base.format.packing import encode
+from journal._base.format.tables import DEFERRED_EVENTS, FAILED_EVENTS, RESOLVED_EVENTS, WAITING
+from journal._base.storage import Write, scan_all
+from journal._base.support.times import to_datetime
+from journal._engine.consumers.concurrent.saver import Saver
+from journal._engine.consumers.progress import deferred
+from journal._engine.consumers.progress.cursor_rows import CursorView
+from journal._engine.consumers.repairs.known_actions import KnownActions
+from journal._engine.log.cursors import cursor_key, read_row
 from recovery.halts import Halts
 from tests.contract.recovery.payroll import BY, HOUR, QUICK, Declined, Payroll
 from tests.support.async_adapter import blocking
@@ -119,8 +119,8 @@ def test_failure_is_saved_before_it_is_logged(open_journal: Callable[..., Journa
 def test_failure_is_saved_at_once_although_the_workers_stay_busy(
     payroll: Payroll, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("journal._consumers.concurrent.saver.SAVE_SECONDS", HOUR)
-    monkeypatch.setattr("journal._consumers.concurrent.saver._CAUGHT_UP_SAVE_SECONDS", HOUR)
+    monkeypatch.setattr("journal._engine.consumers.concurrent.saver.SAVE_SECONDS", HOUR)
+    monkeypatch.setattr("journal._engine.consumers.concurrent.saver._CAUGHT_UP_SAVE_SECONDS", HOUR)
     slow = payroll.slow_down("bob")
     payroll.freeze("ann")
     payroll.add("bob 1", "ann 1")
@@ -822,7 +822,7 @@ def test_compaction_cannot_pass_a_cursor_with_waiting_events(payroll: Payroll, p
 def test_waiting_event_that_the_previous_version_has_compacted_is_an_error(
     payroll: Payroll, monkeypatch: pytest.MonkeyPatch, is_running: bool
 ) -> None:
-    monkeypatch.setattr("journal._retention.compaction._Compaction._check_cursors", Stub(None))
+    monkeypatch.setattr("journal._ops.retention.compaction._Compaction._check_cursors", Stub(None))
     payroll.block_ann()
 
     with contextlib.ExitStack() as stack:

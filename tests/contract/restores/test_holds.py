@@ -12,7 +12,7 @@ import pytest
 
 import journal
 from journal import Committed, Execute, Intent, Journal, NotPerformed, Reducer, Refused, Retry, Transaction
-from journal._restore import release
+from journal._ops.restore import release
 from journal.admin import Admin, Released
 from journal.errors import InvalidCompactionError, JournalBusyError
 from tests.support.cli import json_logger, run_json

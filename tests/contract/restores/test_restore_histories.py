@@ -13,7 +13,7 @@ import pytest
 
 import journal
 from journal import Accepted, Intent, Uncertain
-from journal._support.times import to_datetime
+from journal._base.support.times import to_datetime
 from tests.support.restores import Placed, Shop, clear, confirm_despite_gaps, deny, refuse
 
 Action = Callable[[Shop], None]

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from journal import Accepted, Intent, NotPerformed, Settled, Uncertain
-from journal._operator.reports.missing_effects import describe, read_missing
+from journal._ops.reports.missing_effects import describe, read_missing
 from tests.support.restores import Placed, Shop
 from tests.support.stubs import Stub
 

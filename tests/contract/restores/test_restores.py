@@ -12,8 +12,8 @@ import pytest
 
 import journal
 from journal import Accepted, Committed, Intent, NotPerformed, Uncertain
-from journal._effects.after_restore import logged_effects, lost_attempts
-from journal._support.times import to_datetime
+from journal._base.support.times import to_datetime
+from journal._engine.effects.after_restore import logged_effects, lost_attempts
 from tests.support.consumers import run_consumer
 from tests.support.restores import Placed, Shop, clear, deny, refuse
 from tests.support.threads import BackgroundCall
@@ -190,7 +190,7 @@ def test_failed_confirmation_confirms_nothing_and_can_be_repeated(shop: Shop, tm
     with pytest.raises(ValueError, match="cannot read"):
         shop.j.admin.confirm_restored(logs=[*shop.logs, tmp_path / "missing.log"], actor="ann", reason="restored")
     with (
-        mock.patch("journal._storage.PAGE_RECORDS", 2),
+        mock.patch("journal._base.storage.PAGE_RECORDS", 2),
         mock.patch.object(logged_effects, "remember", partial(fail_in_last_batch, logged_effects.remember)),
         pytest.raises(RuntimeError),
     ):

@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 
 from journal import Journal, Refused, Transaction
-from journal._format.tables import PENDING_TIMERS, TIMER_LISTS
-from journal._storage import scan_all
-from journal._timers.rows import STREAMS_PER_COMMIT
+from journal._base.format.tables import PENDING_TIMERS, TIMER_LISTS
+from journal._base.storage import scan_all
+from journal._engine.timers.rows import STREAMS_PER_COMMIT
 from journal.errors import CorruptRecordError
 from journal.testing import ManualClock
 from tests.contract.timers.shop import BY_ANN, DAY, HOUR, MINUTE, START, Opener, events, note, place, states

@@ -7,7 +7,7 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal, Reducer, Refused, Tag, Transaction
-from journal._timers.firing import Firing
+from journal._engine.timers.firing import Firing
 from journal.errors import JournalBusyError
 from journal.testing import ManualClock
 from tests.contract.timers.shop import (

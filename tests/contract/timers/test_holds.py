@@ -5,7 +5,7 @@ from datetime import datetime
 import pytest
 
 from journal import Committed, Execute, Journal, Transaction
-from journal._timers import rows
+from journal._engine.timers import rows
 from journal.errors import JournalBusyError
 from journal.testing import ManualClock
 from tests.contract.timers.shop import BY_ANN, DAY, HOUR, START, events, note, set_renewal, states

@@ -8,17 +8,7 @@ import pytest
 import journal
 from journal import Committed, Intent, Journal, Refused
 from journal.testing import ManualClock
-from tests.contract.timers.shop import (
-    BY_ANN,
-    DAY,
-    HOUR,
-    ORDERS,
-    START,
-    events,
-    pay,
-    place,
-    set_renewal,
-)
+from tests.contract.timers.shop import BY_ANN, DAY, HOUR, ORDERS, START, events, pay, place, set_renewal
 from tests.support.async_adapter import blocking
 from tests.support.races import Races
 

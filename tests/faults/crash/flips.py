@@ -24,13 +24,7 @@ from typing import Any, Final, NamedTuple
 import lmdb.verify
 
 import journal
-from journal import (
-    EffectFailedError,
-    EffectUnresolvedError,
-    Journal,
-    JournalError,
-    NotPerformed,
-)
+from journal import EffectFailedError, EffectUnresolvedError, Journal, JournalError, NotPerformed
 from journal._backends.lmdb import pages
 from journal.testing.memory import memory_directory
 from tests.support.stubs import RecordingLogger, raising

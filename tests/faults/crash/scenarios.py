@@ -11,7 +11,7 @@ import msgspec
 
 import journal
 from journal import Accepted, EffectFailedError, EffectUnresolvedError, NotPerformed, Reducer
-from journal._retention import pruning
+from journal._ops.retention import pruning
 from tests.faults.crash.support.injection import NEVER, CrashInjector
 from tests.faults.crash.support.service import (
     STREAM,

@@ -9,9 +9,9 @@ import pytest
 
 import journal
 from journal import AlreadyCommitted, Committed
-from journal._format.tables import DELETIONS
-from journal._retention import compaction
-from journal._storage import scan_all
+from journal._base.format.tables import DELETIONS
+from journal._base.storage import scan_all
+from journal._ops.retention import compaction
 from journal.errors import CompactedCursorError
 from tests.faults.crash.support.injection import CrashInjector
 from tests.faults.crash.support.service import Delivery, Workspace

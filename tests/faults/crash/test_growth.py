@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import journal
-from journal._support.sizes import MAP_BYTES_MIN
+from journal._base.support.sizes import MAP_BYTES_MIN
 from tests.faults.crash.support.service import Workspace
 from tests.support.processes import Processes, receive_from_parent, send_to_parent
 

@@ -9,7 +9,7 @@ import lmdb
 import pytest
 
 from journal._backends.lmdb.environment import READERS_MAX
-from journal._support.sizes import MAP_BYTES_MIN
+from journal._base.support.sizes import MAP_BYTES_MIN
 from journal.errors import JournalBusyError, JournalClosedError
 from tests.faults.crash.support.service import STREAM, Delivery, Service, Workspace, lmdb_of
 from tests.faults.crash.support.state import check_all, count, recover

@@ -13,8 +13,8 @@ import pytest
 
 import journal
 from journal import Committed
-from journal._runtime.group_commit import GroupCommit
-from journal._support import databases
+from journal._base.support import databases
+from journal._engine.runtime.group_commit import GroupCommit
 from journal.contrib import sql
 from tests.faults.crash.support.injection import CrashInjector, around
 from tests.support.processes import KILLED, Process, Processes, receive_from_parent, send_to_parent

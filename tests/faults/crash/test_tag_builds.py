@@ -11,7 +11,7 @@ import pytest
 
 import journal
 from journal import Journal, Tag
-from journal._log.tags import building
+from journal._engine.log.tags import building
 from tests.faults.crash.support.injection import CrashInjector, around
 from tests.support.processes import KILLED, Processes
 

@@ -16,7 +16,7 @@ import pytest
 
 import journal
 from journal import Committed, EffectUnresolvedError, Intent, NotPerformed, Retry
-from journal._runtime.paths import import_postgres
+from journal._engine.runtime.paths import import_postgres
 from tests.support.attempts import current_entry
 from tests.support.journals import sum_reducer
 from tests.support.postgres import connect

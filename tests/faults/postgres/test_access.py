@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 import journal
-from journal._runtime.paths import import_postgres
+from journal._engine.runtime.paths import import_postgres
 from tests.integration.docs.pages import ROOT, read_blocks
 from tests.support import postgres
 from tests.support.cli import fill, run

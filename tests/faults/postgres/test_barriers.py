@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from journal import Accepted, Journal, SequenceConflictError
-from journal._runtime.paths import import_postgres
+from journal._engine.runtime.paths import import_postgres
 from journal.errors import JournalUnavailableError
 from tests.faults.postgres.audit import IS_FULL, Open
 from tests.faults.postgres.crashes import crash_afterwards

@@ -9,7 +9,7 @@ import time
 import pytest
 
 from journal import Accepted, Committed, Intent, NotPerformed
-from journal._runtime.paths import import_postgres
+from journal._engine.runtime.paths import import_postgres
 from journal.errors import JournalUnavailableError
 from tests.faults.postgres import hosts
 from tests.faults.postgres.audit import IS_FULL, Audit, Open

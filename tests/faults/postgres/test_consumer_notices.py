@@ -15,7 +15,7 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal, Retry
-from journal._runtime.paths import import_postgres
+from journal._engine.runtime.paths import import_postgres
 from tests.faults.postgres.audit import Restore
 from tests.support.async_adapter import AsyncFacade
 from tests.support.network import Proxy, pgbouncer

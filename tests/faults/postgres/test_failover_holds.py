@@ -14,7 +14,7 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal, NotPerformed, Reducer, Refused, Retry, Transaction, current_attempt
-from journal._runtime.paths import import_postgres
+from journal._engine.runtime.paths import import_postgres
 from journal.errors import JournalBusyError
 from tests.support.cli import json_logger, run, run_json
 from tests.support.postgres import sql

@@ -19,11 +19,11 @@ import pytest
 import journal
 from journal._backends import transfer
 from journal._backends.lmdb import endpoint
-from journal._format.packing import digest
-from journal._format.records import OperationRecord, PrunedRecord, StepRecord
-from journal._format.tables import IDENTITIES, identity_key
-from journal._runtime.locations import init, move
-from journal._storage import Pending, Write
+from journal._base.format.packing import digest
+from journal._base.format.records import OperationRecord, PrunedRecord, StepRecord
+from journal._base.format.tables import IDENTITIES, identity_key
+from journal._base.storage import Pending, Write
+from journal._ops.locations import init, move
 from tests.support.cli import fill, run
 from tests.support.cursors import saved_cursors
 from tests.support.postgres import connect, sql

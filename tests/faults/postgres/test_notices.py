@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from journal import Journal
-from journal._runtime.paths import import_postgres
+from journal._engine.runtime.paths import import_postgres
 from tests.faults.postgres.audit import Open
 from tests.support.postgres import Cluster, connect, sql, wait_for_row
 from tests.support.threads import BackgroundCall, wait_until

@@ -10,7 +10,7 @@ from unittest import mock
 
 import journal
 from journal import Committed, Intent, Retry
-from journal._runtime.paths import import_postgres
+from journal._engine.runtime.paths import import_postgres
 from tests.faults.postgres.audit import IS_FULL
 from tests.support.network import Proxy
 from tests.support.postgres import Cluster, sql

@@ -12,7 +12,7 @@ import pytest
 
 import journal
 from journal import Journal, current_attempt
-from journal._support.times import to_nanoseconds
+from journal._base.support.times import to_nanoseconds
 from journal.errors import EffectInFlightError
 from tests.faults.postgres import hosts
 from tests.faults.postgres.audit import Audit, Open

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from journal import Accepted, Committed, Intent, Journal
-from journal._consumers.events.unfinished_effects import RetriedEffects
-from journal._runtime.paths import import_postgres
+from journal._engine.consumers.events.unfinished_effects import RetriedEffects
+from journal._engine.runtime.paths import import_postgres
 from recovery.halts import Halts
 from tests.faults.postgres.audit import Open, Restore
 from tests.support.live_payments import NAME, Payments, append, open_with, wait_for_cursor

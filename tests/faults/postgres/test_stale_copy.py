@@ -14,12 +14,12 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal
-from journal._format.records import OperationRecord
-from journal._log.cursors import cursor_key
-from journal._primitives.requests import Watch
-from journal._runtime.paths import import_postgres
-from journal._runtime.watcher import Watcher
-from journal._storage import Pending, Receipt, read_ahead
+from journal._base.format.records import OperationRecord
+from journal._base.primitives.requests import Watch
+from journal._base.storage import Pending, Receipt, read_ahead
+from journal._engine.log.cursors import cursor_key
+from journal._engine.runtime.paths import import_postgres
+from journal._engine.runtime.watcher import Watcher
 from tests.contract.recovery.payroll import BY, Payroll
 from tests.faults.postgres.audit import Restore
 from tests.support.network import Proxy
@@ -37,7 +37,7 @@ WORKERS = pytest.mark.parametrize("concurrency", [1, 4])
 def endless_copy(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(import_postgres("recent"), "AGE_SECONDS_MAX", math.inf)
     monkeypatch.setattr(import_postgres("owners"), "HEARTBEAT_SECONDS", NEVER_SECONDS)
-    monkeypatch.setattr("journal._runtime.watcher._TURN_SECONDS", NEVER_SECONDS)
+    monkeypatch.setattr("journal._engine.runtime.watcher._TURN_SECONDS", NEVER_SECONDS)
 
 
 @pytest.fixture
@@ -152,7 +152,7 @@ def test_own_event_after_a_takeover_starts_no_effect(
             sql(postgres_url, "UPDATE header SET silent_after = '0'")
             successor.enter_context(other.consumer("wages", intents=lambda _: []))
             wait_until(lambda: other._handle.watcher._watches)
-        monkeypatch.setattr("journal._consumers.progress.ownership.OwnedCursor.claim", stand_by)
+        monkeypatch.setattr("journal._engine.consumers.progress.ownership.OwnedCursor.claim", stand_by)
 
         payroll.add("ann 2")
         wait_until(lambda: is_standing_by.is_set() or len(payroll.calls) > 1)

@@ -19,9 +19,9 @@ import msgspec
 
 import journal
 from journal._backends.lmdb import format as layout, pages, paths
-from journal._codec.keys import decode_key
-from journal._format.records import CursorRow, OperationRecord, StepRecord, StoredEffectEvent
-from journal._format.tables import CURSORS
+from journal._base.codec.keys import decode_key
+from journal._base.format.records import CursorRow, OperationRecord, StepRecord, StoredEffectEvent
+from journal._base.format.tables import CURSORS
 from tests.faults.powerloss.commands import separated_commands
 from tests.faults.powerloss.providers import ACCOUNTS, STREAM, Providers
 from tests.faults.powerloss.tags import BY_KIND, hidden_events

@@ -20,7 +20,7 @@ from hypothesis.stateful import (
 )
 
 from journal import Accepted, AlreadyCommitted, Committed, Journal, JournalError, NotPerformed, Refused, Settled
-from journal._support.times import to_datetime
+from journal._base.support.times import to_datetime
 from journal.testing.memory import memory_directory
 from tests.support.async_adapter import AsyncFacade
 from tests.support.processes import KILLED, Processes

@@ -14,8 +14,8 @@ from hypothesis import HealthCheck, given, settings, strategies as st
 
 import journal
 from journal import Accepted, EffectFailedError, EffectUnresolvedError, Journal, JournalError, NotPerformed, Uncertain
-from journal._retention import pruning
-from journal._support.times import to_nanoseconds
+from journal._base.support.times import to_nanoseconds
+from journal._ops.retention import pruning
 from journal.errors import EffectPrunedError
 from tests.support.stubs import START, Boom, Stub
 

@@ -12,9 +12,9 @@ from hypothesis import HealthCheck, example, given, settings, strategies as st
 
 import journal
 from journal import Journal, Reducer
-from journal._log import snapshots
-from journal._log.streams import read_epoch
-from journal._runtime import state_cache
+from journal._engine.log import snapshots
+from journal._engine.log.streams import read_epoch
+from journal._engine.runtime import state_cache
 from journal.errors import CorruptRecordError, InvalidCompactionError, InvalidOperationError
 from tests.support.rows import snapshot_of
 

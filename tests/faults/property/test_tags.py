@@ -20,7 +20,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition,
 
 import journal
 from journal import Journal, Tag, Transaction
-from journal._log.tags import building
+from journal._engine.log.tags import building
 from journal.errors import CompactedCursorError, InvalidCompactionError
 from tests.support.stubs import RecordingLogger
 

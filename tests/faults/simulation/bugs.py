@@ -8,23 +8,23 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from journal._backends import gaps
-from journal._commands.execution import _CommandAttempt
-from journal._consumers.concurrent import attempts
-from journal._consumers.concurrent.attempts import Attempts
-from journal._consumers.concurrent.feed import Feed
-from journal._consumers.concurrent.saver import Saver
-from journal._consumers.consume import EffectConsumer
-from journal._consumers.events import source
-from journal._consumers.progress import deferred
-from journal._consumers.project import ReadModelConsumer
-from journal._effects import endings as effect_endings, intents, ledger, lookups, outcomes, protocol
-from journal._effects.after_restore import lost_attempts
-from journal._effects.calls import EffectCall, Progress
-from journal._format.records import GAP_END_MIN, VIA_RECONCILE, VIA_RUN, Via
-from journal._format.tables import DEFERRED_EVENTS, STREAMS
-from journal._log import restores
-from journal._primitives.requests import Acquire, Run
-from journal._storage import Write
+from journal._base.format.records import GAP_END_MIN, VIA_RECONCILE, VIA_RUN, Via
+from journal._base.format.tables import DEFERRED_EVENTS, STREAMS
+from journal._base.primitives.requests import Acquire, Run
+from journal._base.storage import Write
+from journal._engine.commands.execution import _CommandAttempt
+from journal._engine.consumers.concurrent import attempts
+from journal._engine.consumers.concurrent.attempts import Attempts
+from journal._engine.consumers.concurrent.feed import Feed
+from journal._engine.consumers.concurrent.saver import Saver
+from journal._engine.consumers.consume import EffectConsumer
+from journal._engine.consumers.events import source
+from journal._engine.consumers.progress import deferred
+from journal._engine.consumers.project import ReadModelConsumer
+from journal._engine.effects import endings as effect_endings, intents, ledger, lookups, outcomes, protocol
+from journal._engine.effects.after_restore import lost_attempts
+from journal._engine.effects.calls import EffectCall, Progress
+from journal._engine.log import restores
 from recovery import Verdict
 from recovery.halts import Halts
 from recovery.scheduling.providers import Providers

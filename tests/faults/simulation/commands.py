@@ -12,9 +12,9 @@ import msgspec
 
 import journal
 from journal import Committed, Intent, Reducer, Refused, Settled, Transaction
-from journal._codec.keys import decode_key
-from journal._format.records import OperationRecord, StepRecord
-from journal._storage import Row
+from journal._base.codec.keys import decode_key
+from journal._base.format.records import OperationRecord, StepRecord
+from journal._base.storage import Row
 from tests.faults.simulation.processes import Process, current_call
 from tests.faults.simulation.providers import Provider
 from tests.faults.simulation.scheduler import ViolationError

@@ -8,11 +8,11 @@ from typing import Any, Final
 from zlib import crc32
 
 from journal import Committed, Intent, Retry
-from journal._codec.keys import decode_key
-from journal._consumers.progress.failures import FatalError
-from journal._format.records import INTENT, VIA_RECONCILE, OperationRecord, StoredEffectEvent
-from journal._log.cursors import read_cursor
-from journal._storage import Row
+from journal._base.codec.keys import decode_key
+from journal._base.format.records import INTENT, VIA_RECONCILE, OperationRecord, StoredEffectEvent
+from journal._base.storage import Row
+from journal._engine.consumers.progress.failures import FatalError
+from journal._engine.log.cursors import read_cursor
 from tests.faults.simulation.audit import is_open
 from tests.faults.simulation.effects import STREAMS, EffectSimulation
 from tests.faults.simulation.processes import Call, Process, current_call

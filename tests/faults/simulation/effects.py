@@ -11,8 +11,8 @@ import msgspec
 
 import journal
 from journal import Accepted, Committed, Intent, Settled, Uncertain
-from journal._codec.keys import encode_key
-from journal._format.records import ACCEPTED, UNCERTAIN, OperationRecord, StepRecord
+from journal._base.codec.keys import encode_key
+from journal._base.format.records import ACCEPTED, UNCERTAIN, OperationRecord, StepRecord
 from tests.faults.simulation.processes import current_call
 from tests.faults.simulation.providers import Provider
 from tests.faults.simulation.scheduler import ViolationError

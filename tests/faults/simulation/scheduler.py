@@ -12,7 +12,7 @@ from typing import Any, Final
 from greenlet import getcurrent, greenlet
 
 from journal import NotPerformed
-from journal._runtime.threads import WAIT_SECONDS_MAX
+from journal._engine.runtime.threads import WAIT_SECONDS_MAX
 from tests.support.stubs import Boom
 
 SECOND: Final = 1_000_000_000

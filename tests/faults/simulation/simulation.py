@@ -15,11 +15,11 @@ from greenlet import getcurrent
 import journal
 from journal._backends.gaps import decide_gap
 from journal._backends.memory import MemoryStore
-from journal._effects.ledger import record_of
-from journal._format.packing import encode
-from journal._format.records import ACCEPTED, UNCERTAIN, VIA_RESOLVE, RestoredRow, StoredEffectEvent
-from journal._format.tables import RESTORED_KEY
-from journal._storage import Pending, Receipt, Row, Write, read_restored
+from journal._base.format.packing import encode
+from journal._base.format.records import ACCEPTED, UNCERTAIN, VIA_RESOLVE, RestoredRow, StoredEffectEvent
+from journal._base.format.tables import RESTORED_KEY
+from journal._base.storage import Pending, Receipt, Row, Write, read_restored
+from journal._engine.effects.ledger import record_of
 from tests.faults.simulation.audit import BARE_DOUBTS, Audit
 from tests.faults.simulation.processes import Call, Process, current_call, simulated_runtime
 from tests.faults.simulation.providers import BARE, Provider

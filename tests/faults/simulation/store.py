@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from journal._backends.memory import MemoryStore
-from journal._format.records import GapRecord, LogRecord
+from journal._base.format.records import GapRecord, LogRecord
 
 
 class RestoredStore(MemoryStore):

@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from journal import Accepted, Committed, NotPerformed
-from journal._format.records import ACCEPTED
+from journal._base.format.records import ACCEPTED
 from journal.admin import Admin
 from journal.errors import EffectConflictError, EffectInFlightError
 from tests.faults.simulation.providers import Provider

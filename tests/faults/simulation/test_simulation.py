@@ -5,7 +5,7 @@ from typing import Final
 
 import pytest
 
-from journal._effects import ledger
+from journal._engine.effects import ledger
 from tests.faults.simulation.bugs import COMMAND_BUGS, CONSUMER_BUGS, EFFECT_BUGS, Bug
 from tests.faults.simulation.commands import CommandSimulation
 from tests.faults.simulation.consumers import ConsumerSimulation

@@ -38,7 +38,7 @@ class SlowTime:
 @pytest.fixture
 def slow_time(monkeypatch: pytest.MonkeyPatch) -> SlowTime:
     slow_time = SlowTime()
-    monkeypatch.setattr("journal._runtime.attempts.time", slow_time)
+    monkeypatch.setattr("journal._engine.runtime.attempts.time", slow_time)
     return slow_time
 
 

@@ -422,7 +422,7 @@ def test_role_that_cannot_create_tables_needs_only_the_documented_migration(
 def test_each_new_event_borrows_one_connection_from_the_pool(
     j: Journal, on_postgres: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("journal._consumers.project.Projection._idle_seconds", 3600)
+    monkeypatch.setattr("journal._engine.consumers.project.Projection._idle_seconds", 3600)
     with ConnectionPool(kwargs=on_postgres.options, min_size=1, open=True) as pool:
         sales = sql.ReadModel(
             "sales", pool.connection, lambda db, event: add_with_sql(db, event.data), reset=STATEMENTS

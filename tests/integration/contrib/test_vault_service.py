@@ -16,14 +16,7 @@ import sqlalchemy as sa
 from fastapi import FastAPI
 
 import journal
-from journal import (
-    Committed,
-    EffectFailedError,
-    EffectUnresolvedError,
-    Intent,
-    Settled,
-    Transaction,
-)
+from journal import Committed, EffectFailedError, EffectUnresolvedError, Intent, Settled, Transaction
 from journal.contrib.sql import ReadModel
 from journal.contrib.vault import CannotRevealError, Sealed, ShreddedError, Vault
 from tests.support import postgres

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from journal._runtime.paths import import_postgres
-from journal._runtime.watcher import Watcher
+from journal._engine.runtime.paths import import_postgres
+from journal._engine.runtime.watcher import Watcher
 from tests.support.timed_work import NEVER_SECONDS
 
 
@@ -40,5 +40,5 @@ def counts(monkeypatch: pytest.MonkeyPatch, no_timed_work: None) -> Counter[str]
     monkeypatch.setattr(client, "execute", count)
     monkeypatch.setattr(Watcher, "_poll", poll_uncounted)
     monkeypatch.setattr(import_postgres("owners"), "HEARTBEAT_SECONDS", NEVER_SECONDS)
-    monkeypatch.setattr("journal._runtime.watcher._TURN_SECONDS", NEVER_SECONDS)
+    monkeypatch.setattr("journal._engine.runtime.watcher._TURN_SECONDS", NEVER_SECONDS)
     return counted

@@ -21,7 +21,7 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Reducer
-from journal._runtime.paths import import_postgres
+from journal._engine.runtime.paths import import_postgres
 from journal.contrib import sql
 from tests.integration.costs.calls import opened, receipt
 from tests.support.consumers import run_consumer
@@ -330,7 +330,7 @@ def test_round_trips_of_a_read_models_backlog(postgres_url: str, tmp_path: Path,
 
 
 def test_slow_reader_fetches_small_pages_when_it_needs_them(postgres_url: str, counts: Counter[str]) -> None:
-    with mock.patch("journal._log.pacing.FRESH_SECONDS", 0), journal.open(postgres_url, create=True) as j:
+    with mock.patch("journal._engine.log.pacing.FRESH_SECONDS", 0), journal.open(postgres_url, create=True) as j:
         events = j.read("s")
         j.append_all("s", [(str(number), 1) for number in range(600)])
         counts.clear()

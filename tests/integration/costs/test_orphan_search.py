@@ -7,7 +7,7 @@ import pytest
 
 import journal
 from journal import Committed, Intent
-from journal._effects import ledger
+from journal._engine.effects import ledger
 from tests.support.stubs import raising
 
 

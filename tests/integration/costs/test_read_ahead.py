@@ -34,7 +34,7 @@ def by_stream(event: Committed) -> Iterator[Intent]:
 @pytest.fixture(autouse=True)
 def never_stale(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keep the speed of the machine from deciding when a page is read again."""
-    monkeypatch.setattr("journal._consumers.events.read_ahead.FRESH_SECONDS", 3_600)
+    monkeypatch.setattr("journal._engine.consumers.events.read_ahead.FRESH_SECONDS", 3_600)
 
 
 @pytest.mark.parametrize("intents, is_async", [(by_event, False), (by_stream, True)])
@@ -142,7 +142,7 @@ def test_own_clear_effect_is_seen_at_once(j: Journal) -> None:
 def test_other_handles_clear_effect_is_seen_once_the_page_is_stale(
     j: Journal, postgres_url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("journal._consumers.events.read_ahead.FRESH_SECONDS", 0)
+    monkeypatch.setattr("journal._engine.consumers.events.read_ahead.FRESH_SECONDS", 0)
     key = key_of_victim(j)
     with journal.open(postgres_url) as other:
         assert j.recover(0, intents=just_before_the_victim(lambda: other.clear_effect(key, reason="again"))).ran == 1

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 import journal
-from journal._consumers.repairs import cursor_actions
-from journal._consumers.repairs.known_actions import KnownActions
+from journal._engine.consumers.repairs import cursor_actions
+from journal._engine.consumers.repairs.known_actions import KnownActions
 from tests.support.cli import run
 from tests.support.payouts import Payouts
 from tests.support.races import Races

@@ -10,7 +10,7 @@ import pytest
 
 import journal
 from journal import Committed, Execute, Journal, Reducer, Transaction
-from journal._runtime.paths import import_postgres
+from journal._engine.runtime.paths import import_postgres
 from tests.integration.costs.calls import receipt
 from tests.support.threads import wait_until
 from tests.support.timed_work import NEVER_SECONDS
@@ -43,7 +43,7 @@ def test_lone_request_takes_few_round_trips(
 ) -> None:
     monkeypatch.setattr(import_postgres("recent"), "AGE_SECONDS_MAX", math.inf)
     monkeypatch.setattr(import_postgres("recent"), "_TURN_SECONDS", NEVER_SECONDS)
-    monkeypatch.setattr("journal._consumers.concurrent.saver._CAUGHT_UP_SAVE_SECONDS", NEVER_SECONDS)
+    monkeypatch.setattr("journal._engine.consumers.concurrent.saver._CAUGHT_UP_SAVE_SECONDS", NEVER_SECONDS)
     rows: list[Committed] = []
     trips = []
     with (

@@ -9,7 +9,7 @@ import pytest
 import journal
 from journal import Committed, EffectUnresolvedError, Intent, NotPerformed
 from journal._backends.lmdb.reader import Snapshot
-from journal._format import tables
+from journal._base.format import tables
 from journal.testing import ManualClock
 from tests.support.restores import Placed
 from tests.support.stubs import Stub

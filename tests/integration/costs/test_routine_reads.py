@@ -8,7 +8,7 @@ import pytest
 
 import journal
 from journal import Committed, Intent
-from journal._effects import ledger
+from journal._engine.effects import ledger
 from tests.integration.costs.calls import opened, receipt
 from tests.support.payouts import Payouts
 from tests.support.stubs import RecordingLogger, raising

@@ -225,7 +225,7 @@ def incident(
 def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
     """End the commands that run until Ctrl+C as soon as they have started."""
     monkeypatch.setattr("uvicorn.Server.run", lambda *_: None)
-    monkeypatch.setattr("journal._support.signals.exit_on_broken_pipe", lambda: None)
+    monkeypatch.setattr("journal._base.support.signals.exit_on_broken_pipe", lambda: None)
 
 
 DOCUMENTED = collect()

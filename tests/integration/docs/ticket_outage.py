@@ -14,7 +14,7 @@ from aiohttp import web
 
 import journal
 from docs.examples.billing.providers import Providers
-from journal._operator.reports.headline import headline
+from journal._ops.reports.headline import headline
 from journal.admin import Status
 from tests.support.workers import Override, SharedClock, Workers
 

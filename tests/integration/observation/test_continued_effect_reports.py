@@ -8,7 +8,7 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal, NotPerformed, Retry
-from journal._operator.reports.headline import headline
+from journal._ops.reports.headline import headline
 from journal.contrib.prometheus import JournalCollector
 from tests.integration.ui.support import mounted
 from tests.support.cli import json_logger, printed_command, run

@@ -11,8 +11,8 @@ from prometheus_client import CollectorRegistry
 
 import journal
 from journal import Committed, Intent, Journal, NotPerformed
-from journal._consumers.progress import deferred
-from journal._support.times import to_datetime
+from journal._base.support.times import to_datetime
+from journal._engine.consumers.progress import deferred
 from journal.contrib.prometheus import JournalCollector
 from journal.testing import ManualClock
 from tests.integration.ui.support import mounted

@@ -11,7 +11,7 @@ import pytest
 
 import journal
 from journal import Retry
-from journal._operator.reports import details
+from journal._ops.reports import details
 from journal.admin import Outage
 from journal.contrib.prometheus import JournalCollector
 from journal.testing import ManualClock

@@ -15,7 +15,7 @@ from opentelemetry.trace import Span
 
 import journal
 from journal import Committed, Intent, Journal, Retry, Transaction
-from journal._support.sizes import METADATA_BYTES_MAX
+from journal._base.support.sizes import METADATA_BYTES_MAX
 from tests.integration.observation.telemetry import Telemetry
 from tests.support.async_adapter import AsyncFacade
 from tests.support.interpreter import Interpreter

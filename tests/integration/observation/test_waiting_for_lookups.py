@@ -11,9 +11,9 @@ from starlette.testclient import TestClient
 
 import journal
 from journal import Committed, Intent, Journal, Retry, RetryAfter
-from journal._operator.reports import overview
-from journal._operator.reports.headline import headline
-from journal._operator.reports.waiting import unsettled_effects
+from journal._ops.reports import overview
+from journal._ops.reports.headline import headline
+from journal._ops.reports.waiting import unsettled_effects
 from journal.contrib.prometheus import JournalCollector
 from journal.testing import ManualClock
 from journal.ui import create_app

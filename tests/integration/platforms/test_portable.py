@@ -53,7 +53,7 @@ def test_crash_points_stops_a_scenario_that_hangs(fake_provider: FakeProvider) -
 
 
 def test_crash_points_is_refused_without_fork(fake_provider: FakeProvider, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._support.process_groups.HAS_FORK", False)
+    monkeypatch.setattr("journal._base.support.process_groups.HAS_FORK", False)
 
     with pytest.raises(NotImplementedError, match="Run them on Linux or macOS"):
         crash_points(print, fake_provider)

@@ -150,9 +150,7 @@ def test_removed_check_needs_an_operator_until_it_is_replaced(
         assert not j.admin.status().needs_operator
 
 
-def test_entry_that_was_just_admitted_is_not_deferred(
-    postgres_url: str, postgres_server: str, races: Races
-) -> None:
+def test_entry_that_was_just_admitted_is_not_deferred(postgres_url: str, postgres_server: str, races: Races) -> None:
     journal.open(postgres_url, create=True, authorize=no_debt).close()
     with journal.open(postgres_url) as reader:
         enqueue(reader, postgres_server, 1)

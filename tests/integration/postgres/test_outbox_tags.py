@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 import journal
-from journal._log import append, checks
+from journal._engine.log import append, checks
 from journal.errors import JournalBusyError
 from tests.support.outbox import call_function
 from tests.support.postgres import connect

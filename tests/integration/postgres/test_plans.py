@@ -9,8 +9,8 @@ import pytest
 
 import journal
 from journal import Journal
-from journal._format.tables import STREAMS
-from journal._storage import Decision, Pending, Reader, Write, prefix_end
+from journal._base.format.tables import STREAMS
+from journal._base.storage import Decision, Pending, Reader, Write, prefix_end
 from tests.support.postgres import Cluster, connect, run, sql, wait_for_row
 from tests.support.usernames import SERVICE, Registered, register
 

@@ -8,9 +8,9 @@ from zipfile import ZipFile
 import pytest
 
 import journal
-from journal._format.records import LogRecord, Phase, StoredEffectEvent, SubmissionRecord
-from journal._format.tables import DATA_TABLES, INDEX_TABLES
-from journal._storage import Reader, prefix_end
+from journal._base.format.records import LogRecord, Phase, StoredEffectEvent, SubmissionRecord
+from journal._base.format.tables import DATA_TABLES, INDEX_TABLES
+from journal._base.storage import Reader, prefix_end
 from tests.support import postgres
 from tests.support.releases import CONTINUED_RELEASES, FIRST_STABLE, RELEASE_NAMES, STORES, archive_path, fixtures_of
 

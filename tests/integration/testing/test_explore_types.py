@@ -6,7 +6,7 @@ from typing import Annotated, Any, Literal
 import pytest
 
 from journal import AsyncJournal, Intent, Journal
-from journal._codec.payloads import Codec, sharing_codecs
+from journal._base.codec.payloads import Codec, sharing_codecs
 from journal.testing import AsyncWork, Work, explore
 
 MAIL = Intent("mail", lambda: "sent", idempotent="forever")

@@ -9,10 +9,10 @@ import pytest
 
 import journal
 from journal import Transaction
-from journal._codec.keys import encode_key
-from journal._effects.steps import step_row_keys
-from journal._format.records import COMMAND_KEY_PART
-from journal._support.sizes import OP_ID_BYTES_MAX, STREAM_BYTES_MAX
+from journal._base.codec.keys import encode_key
+from journal._base.format.records import COMMAND_KEY_PART
+from journal._base.support.sizes import OP_ID_BYTES_MAX, STREAM_BYTES_MAX
+from journal._engine.effects.steps import step_row_keys
 from journal.testing import ManualClock, pass_time
 from tests.integration.ui.support import mounted
 from tests.support.cli import run, run_json

@@ -11,8 +11,8 @@ from playwright.sync_api import Page, expect
 from prometheus_client import CollectorRegistry
 
 import journal
-from journal._consumers.repairs import cursor_actions
-from journal._support.times import to_nanoseconds
+from journal._base.support.times import to_nanoseconds
+from journal._engine.consumers.repairs import cursor_actions
 from journal.contrib.prometheus import JournalCollector
 from journal.testing import ManualClock
 from tests.integration.ui.support import HOSTILE, mounted

@@ -102,7 +102,7 @@ def test_stream_page_lists_the_effects_with_business_keys(j: Journal) -> None:
 def test_stream_page_finds_effects_between_busy_periods_and_admits_what_it_has_not_searched(
     j: Journal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("journal._operator.reports.event_effects._SCANNED_EFFECTS_MAX", 0)
+    monkeypatch.setattr("journal._ops.reports.event_effects._SCANNED_EFFECTS_MAX", 0)
     j.append_all("other", [(str(number), Expired(number)) for number in range(11_000)])
     last = j.append("vm-49", Requested("ben@example.org"), op_id="again")
     create = Intent(("recreate", "vm-49"), lambda: None, idempotent=False)

@@ -194,7 +194,7 @@ def test_invalid_query_is_rejected(orders: Journal) -> None:
 
 
 def test_reads_do_not_grow_with_streams_or_events(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._operator.reports.event_effects._SCANNED_EFFECTS_MAX", 100)
+    monkeypatch.setattr("journal._ops.reports.event_effects._SCANNED_EFFECTS_MAX", 100)
     reads: Counter[str] = Counter()
 
     def count(method: str) -> None:

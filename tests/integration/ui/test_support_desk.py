@@ -28,7 +28,7 @@ from tests.support.threads import wait_until
 
 pytestmark = pytest.mark.needs("chromium")
 
-LIMITS = "journal._operator.reports.event_effects"
+LIMITS = "journal._ops.reports.event_effects"
 
 
 class SessionCookie(AuthenticationBackend):

@@ -14,10 +14,10 @@ import pytest
 import journal
 from journal._backends.lmdb import environment, headroom, locking, pages, paths, reader, store as store_module, writer
 from journal._backends.lmdb.store import LmdbStore
-from journal._codec.keys import encode_key
-from journal._format.tables import CURSORS, STEPS
-from journal._storage import Conflict, Decision, Pending, Receipt, SpaceClass, Write
-from journal._support import files, locks
+from journal._base.codec.keys import encode_key
+from journal._base.format.tables import CURSORS, STEPS
+from journal._base.storage import Conflict, Decision, Pending, Receipt, SpaceClass, Write
+from journal._base.support import files, locks
 from journal.errors import CommitFailedError, JournalClosedError, JournalFullError
 from tests.support.interrupts import InterruptAt, interrupt_each_line
 from tests.support.journals import accept

@@ -21,7 +21,7 @@ import pytest
 import journal
 from journal._backends.lmdb import environment, reader
 from journal._backends.lmdb.format import HEADER_KEY, OWNERS, is_valid, log_key, with_checksum
-from journal._format.tables import CURSOR_ACTIONS, META
+from journal._base.format.tables import CURSOR_ACTIONS, META
 from journal.errors import CorruptRecordError
 from tests.support.lmdb_files import flip, read_rows, write_rows
 from tests.support.stubs import Boom, RecordingLogger

@@ -8,20 +8,14 @@ from typing import Any
 import pytest
 
 import journal
-from journal._backends.lmdb import (
-    environment,
-    pages,
-    reader,
-    store as store_module,
-    verify,
-)
+from journal._backends.lmdb import environment, pages, reader, store as store_module, verify
 from journal._backends.lmdb.format import HEADER_KEY, LOG, OWNERS, RANGES, TABLES, log_key, with_checksum
 from journal._backends.lmdb.store import LmdbStore
-from journal._codec.keys import encode_key
-from journal._format.packing import pack_u64
-from journal._format.tables import EFFECTS, INDEX_TABLES, OPEN, RESTORED_KEY, STEPS, TAG_RESETS
-from journal._storage import LastPage, Reader, Receipt, Write, checked, prefix_end, scan_all
-from journal._support import files
+from journal._base.codec.keys import encode_key
+from journal._base.format.packing import pack_u64
+from journal._base.format.tables import EFFECTS, INDEX_TABLES, OPEN, RESTORED_KEY, STEPS, TAG_RESETS
+from journal._base.storage import LastPage, Reader, Receipt, Write, checked, prefix_end, scan_all
+from journal._base.support import files
 from journal.errors import CorruptRecordError
 from tests.support.journals import accept
 from tests.support.lmdb_files import OpenStore, commit, flip, read_rows, step, write_rows

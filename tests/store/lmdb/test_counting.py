@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 import journal
-from journal._format.tables import META
+from journal._base.format.tables import META
 from tests.support.rows import commit
 
 

@@ -14,9 +14,9 @@ import journal
 from journal._backends.lmdb import backup, environment, paths, store as store_module, vacuum
 from journal._backends.lmdb.format import OWNERS
 from journal._backends.lmdb.store import LmdbStore
-from journal._format.tables import CURSORS
-from journal._storage import Receipt, Write
-from journal._support import files, locks, system
+from journal._base.format.tables import CURSORS
+from journal._base.storage import Receipt, Write
+from journal._base.support import files, locks, system
 from journal.errors import (
     JournalBusyError,
     JournalClosedError,

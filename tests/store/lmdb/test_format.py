@@ -9,9 +9,9 @@ import pytest
 
 import journal
 from journal._backends.lmdb.format import HEADER_KEY, LINK, decode_value, log_key, with_checksum
-from journal._format.chain import chain
-from journal._format.packing import digest, encode
-from journal._format.records import (
+from journal._base.format.chain import chain
+from journal._base.format.packing import digest, encode
+from journal._base.format.records import (
     CONTENT_FIELDS,
     LogRecord,
     OperationRecord,

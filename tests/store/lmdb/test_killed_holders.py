@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from journal._backends.lmdb.store import LmdbStore
-from journal._storage import Receipt
+from journal._base.storage import Receipt
 from tests.support.lmdb_files import OpenStore, commit, in_child, step
 
 pytestmark = pytest.mark.slow

@@ -17,10 +17,8 @@ import journal
 from journal._backends.lmdb import environment, locking, owners, paths, vacuum
 from journal._backends.lmdb.format import OWNERS
 from journal._backends.lmdb.store import LmdbStore
-from journal._storage import (
-    Receipt,
-)
-from journal._support import files, locks, system
+from journal._base.storage import Receipt
+from journal._base.support import files, locks, system
 from journal.errors import JournalBusyError, JournalFullError
 from tests.support.lmdb_files import OpenStore, commit, in_child, step
 from tests.support.platforms import needs_fork, needs_proc

@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 from journal import Journal
-from journal._codec.keys import encode_key
-from journal._format.records import StepRecord
-from journal._format.tables import CURSORS, STEPS
-from journal._runtime.paths import import_postgres
-from journal._storage import Decision, Pending, Write
+from journal._base.codec.keys import encode_key
+from journal._base.format.records import StepRecord
+from journal._base.format.tables import CURSORS, STEPS
+from journal._base.storage import Decision, Pending, Write
+from journal._engine.runtime.paths import import_postgres
 
 
 class Network:

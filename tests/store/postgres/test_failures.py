@@ -7,7 +7,7 @@ import pytest
 
 import journal
 from journal import Intent, Uncertain
-from journal._effects import endings
+from journal._engine.effects import endings
 from journal.errors import CorruptRecordError, JournalUnavailableError
 from tests.support.postgres import sql
 from tests.support.races import Races
@@ -35,7 +35,7 @@ def test_corrupt_event_ends_its_page_and_fails_the_next(postgres_url: str) -> No
 
 
 def test_read_that_was_queued_during_an_outage_is_not_sent(postgres_url: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._runtime.handle._READ_THREADS_MAX", 1)
+    monkeypatch.setattr("journal._engine.runtime.handle._READ_THREADS_MAX", 1)
 
     async def main() -> None:
         async with journal.open_async(postgres_url, create=True) as a:

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 import journal
-from journal._runtime.locations import init
+from journal._ops.locations import init
 from journal.errors import JournalClosedError, JournalUnavailableError, UnsupportedFormatError
 from tests.support.cli import advised_command, run
 from tests.support.journals import accept

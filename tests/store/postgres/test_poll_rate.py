@@ -7,8 +7,8 @@ import pytest
 
 import journal
 from journal import Journal
-from journal._log.waiting import ANY_EVENT
-from journal._primitives.requests import Watch
+from journal._base.primitives.requests import Watch
+from journal._engine.log.waiting import ANY_EVENT
 
 pytestmark = pytest.mark.postgres
 

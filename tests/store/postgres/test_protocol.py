@@ -13,15 +13,15 @@ import pytest
 
 import journal
 from journal import Accepted, EffectUnresolvedError, Intent, Journal, NotPerformed
-from journal._codec.keys import encode_key
-from journal._effects.late_records import commit_decision
-from journal._format.chain import chain, first_link
-from journal._format.packing import encode
-from journal._format.records import AT_MOST_ONCE, INTENT, PrunedRecord, StoredEffectEvent
-from journal._format.tables import CURSORS, OPEN, STEPS
-from journal._runtime.paths import import_postgres
-from journal._storage import Decision, Pending, Reader, Receipt, Write, scan_all
-from journal._support import processes
+from journal._base.codec.keys import encode_key
+from journal._base.format.chain import chain, first_link
+from journal._base.format.packing import encode
+from journal._base.format.records import AT_MOST_ONCE, INTENT, PrunedRecord, StoredEffectEvent
+from journal._base.format.tables import CURSORS, OPEN, STEPS
+from journal._base.storage import Decision, Pending, Reader, Receipt, Write, scan_all
+from journal._base.support import processes
+from journal._engine.effects.late_records import commit_decision
+from journal._engine.runtime.paths import import_postgres
 from journal.errors import JournalUnavailableError
 from tests.store.postgres.statements import Network, commit, network, step
 from tests.support.journals import accept, leave_open, phases, sum_reducer

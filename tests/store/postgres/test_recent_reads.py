@@ -14,12 +14,12 @@ import pytest
 
 import journal
 from journal import Journal, NotPerformed, Reducer, Transaction
-from journal._effects.ledger import phase_prefix
-from journal._format.records import FAILED, INTENT
-from journal._format.tables import CURSORS, EPOCHS, OUTBOX, RESTORED_KEY, STREAMS, UNCHECKED
-from journal._log.cursors import cursor_key
-from journal._runtime.paths import import_postgres
-from journal._storage import prefix_end
+from journal._base.format.records import FAILED, INTENT
+from journal._base.format.tables import CURSORS, EPOCHS, OUTBOX, RESTORED_KEY, STREAMS, UNCHECKED
+from journal._base.storage import prefix_end
+from journal._engine.effects.ledger import phase_prefix
+from journal._engine.log.cursors import cursor_key
+from journal._engine.runtime.paths import import_postgres
 from journal.errors import JournalError
 from tests.support.operators import BY
 from tests.support.postgres import connect

@@ -1,6 +1,6 @@
 """Makes `journal` take its macOS code path on Linux, in every interpreter that has this directory on PYTHONPATH.
 
-Linux-only calls are removed. `journal._support` gets no /proc, and an `fcntl` with the constants and structures of
+Linux-only calls are removed. `journal._base.support` gets no /proc, and an `fcntl` with the constants and structures of
 macOS's <sys/fcntl.h>. Other modules still see `sys.platform == "linux"`.
 """
 
@@ -68,10 +68,10 @@ os.environ["JOURNAL_TEST_PLATFORM"] = "darwin"
 
 
 class SupportFinder:
-    """Gives the modules of `journal._support` the replacements above."""
+    """Gives the modules of `journal._base.support` the replacements above."""
 
     def find_spec(self, name: str, path: Any, target: Any = None) -> Any:
-        if name.rpartition(".")[0] != "journal._support":
+        if name.rpartition(".")[0] != "journal._base.support":
             return None
         spec = PathFinder.find_spec(name, path)
         assert spec is not None

@@ -21,10 +21,10 @@ import msgspec
 
 from journal._backends.lmdb import locking
 from journal._backends.lmdb.format import DECODE_ERRORS, POSITION_MAX, is_valid, with_checksum
-from journal._codec.text import format_second
-from journal._format import packing
-from journal._support import files
-from journal._support.times import to_datetime
+from journal._base.codec.text import format_second
+from journal._base.format import packing
+from journal._base.support import files
+from journal._base.support.times import to_datetime
 from journal.errors import CorruptRecordError, JournalBusyError
 
 FILE_NAMES: Final = ("mirror.0", "mirror.1")

@@ -9,13 +9,13 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import BinaryIO, Final, NamedTuple
 
-from journal import _storage
 from journal._backends import upgrade
 from journal._backends.lmdb import owners
 from journal._backends.lmdb.environment import open_private
 from journal._backends.lmdb.mirror import control, setting, writer
 from journal._backends.lmdb.mirror.format import Changes, Frame, Mark, MirrorFiles, corrupt, is_stopped
 from journal._backends.lmdb.reader import Snapshot
+from journal._base import storage
 from journal.errors import CorruptRecordError, JournalBusyError
 from journal.values import Finding
 
@@ -104,7 +104,7 @@ def _merge(frames: Iterator[Frame]) -> Iterator[tuple[Changes, Mark]]:
     for frame in frames:
         changes.update(frame.changes())
         size += len(frame.body)
-        if size >= _storage.PAGE_BYTES_MAX:
+        if size >= storage.PAGE_BYTES_MAX:
             yield changes, frame.mark
             changes, size = {}, 0
     if size:

@@ -10,14 +10,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from journal import _storage
 from journal._backends.lmdb import levels, paths
 from journal._backends.lmdb.format import CONTENT, is_valid
 from journal._backends.lmdb.mirror.format import FILE_NAMES, Changes, Mark, is_stopped
 from journal._backends.lmdb.reader import Snapshot
-from journal._codec.text import shell_text
-from journal._format import packing, tables
-from journal._format.records import MIRROR_LEVEL, TIMERS_LEVEL, Header, MirrorRow
+from journal._base import storage
+from journal._base.codec.text import shell_text
+from journal._base.format import packing, tables
+from journal._base.format.records import MIRROR_LEVEL, TIMERS_LEVEL, Header, MirrorRow
 from journal.errors import CorruptRecordError, JournalUnavailableError
 
 _MARK_KEY: Final = tables.MIRROR_KEY + b"-mark"
@@ -44,8 +44,8 @@ def read(snapshot: Snapshot) -> MirrorRow | None:
     """Return the setting, or `None` if the journal has neither a running nor a stopped mirror."""
     if not exists(snapshot):
         return None
-    row = _storage.Row(tables.MIRROR_KEY, 0, value=_read_content(snapshot, tables.MIRROR_KEY))
-    setting = _storage.decode_row(row, MirrorRow)
+    row = storage.Row(tables.MIRROR_KEY, 0, value=_read_content(snapshot, tables.MIRROR_KEY))
+    setting = storage.decode_row(row, MirrorRow)
     if "\0" in setting.directory or "\0" in setting.journal:
         raise CorruptRecordError(None, "the journal's row about its mirror has an invalid path")
     return setting

@@ -36,10 +36,10 @@ from journal._backends.lmdb.mirror.format import (
     corrupt,
 )
 from journal._backends.lmdb.reader import Snapshot
-from journal._format import packing, tables
-from journal._format.records import MirrorRow
-from journal._storage import SpaceClass
-from journal._support import processes
+from journal._base.format import packing, tables
+from journal._base.format.records import MirrorRow
+from journal._base.storage import SpaceClass
+from journal._base.support import processes
 from journal.errors import CorruptRecordError, JournalUnavailableError
 
 RESERVE_BYTES: Final = 1024 * 1024

@@ -2,8 +2,8 @@
 
 from unittest import mock
 
-from journal._effects import intents
-from journal._log.reading import Scan
+from journal._engine.effects import intents
+from journal._engine.log.reading import Scan
 
 
 def read_without_floor_check() -> None:

@@ -113,7 +113,7 @@ class Service:
         positions: list[int] = []
         try:
             # A read needs several pages to be overtaken, and a usual one has thousands of events.
-            with mock.patch("journal._storage.PAGE_RECORDS", PAGE_EVENTS):
+            with mock.patch("journal._base.storage.PAGE_RECORDS", PAGE_EVENTS):
                 for event in j.read(stream, after=after):
                     if stalls and not positions:
                         self._stall_until_forgotten(event.position + 1)

@@ -4,8 +4,8 @@ from collections import Counter
 
 import journal
 from journal import Committed, Journal
-from journal._consumers.progress import deferred
-from journal._log.cursors import read_row
+from journal._engine.consumers.progress import deferred
+from journal._engine.log.cursors import read_row
 from tests.faults.chaos.mirror.service import STREAM
 from tests.faults.chaos.mirror.site import PROCESSES, MirrorSite
 from tests.faults.chaos.mirror.tenants import CURSOR, TENANTS, count_passed

@@ -3,8 +3,8 @@
 from zlib import crc32
 
 from journal import Committed, Journal
-from journal._consumers.progress import deferred
-from journal._log.cursors import read_row
+from journal._engine.consumers.progress import deferred
+from journal._engine.log.cursors import read_row
 from tests.faults.chaos.mirror.site import MirrorSite
 from tests.faults.chaos.webhooks.service import requests_of
 from tests.support.lines import append_line, read_lines

@@ -8,10 +8,10 @@ from unittest import mock
 import msgspec
 
 from journal import Committed, Journal, Transaction
-from journal._consumers.pages import Pager
-from journal._effects import lookups, outcomes
-from journal._log.tags.reading import TagSelection
-from journal._storage import Row
+from journal._base.storage import Row
+from journal._engine.consumers.pages import Pager
+from journal._engine.effects import lookups, outcomes
+from journal._engine.log.tags.reading import TagSelection
 from journal.contrib._read_models.tables import _SAVE, Tables
 from journal.store import StoreAdmin
 from tests.faults.chaos.shop import bank, ledger

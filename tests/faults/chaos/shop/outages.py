@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
 from journal import Committed, Journal
-from journal._consumers.progress import deferred
-from journal._format.tables import DEFERRED_EVENTS
-from journal._log.cursors import read_row
+from journal._base.format.tables import DEFERRED_EVENTS
+from journal._engine.consumers.progress import deferred
+from journal._engine.log.cursors import read_row
 from tests.faults.chaos.faults import LOST_JOURNAL, Faults
 from tests.faults.chaos.provider import Entry, Outcome, Provider
 from tests.faults.chaos.shop import ledger

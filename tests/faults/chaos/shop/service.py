@@ -14,7 +14,7 @@ from unittest import mock
 
 import journal
 from journal import Journal
-from journal._runtime.paths import import_postgres
+from journal._engine.runtime.paths import import_postgres
 from tests.faults.chaos.shop import bank, coupons, ledger, notices, read_models, rentals, shop
 from tests.faults.chaos.shop.bugs import plant
 from tests.faults.chaos.shop.endpoints import Endpoints

@@ -19,7 +19,7 @@ from journal._backends.lmdb import vacuum, verify
 from journal._backends.lmdb.environment import Environment
 from journal._backends.lmdb.reader import Snapshot
 from journal._backends.lmdb.store import LmdbStore
-from journal._runtime.group_commit import GroupCommit
+from journal._engine.runtime.group_commit import GroupCommit
 from journal.testing.instrumentation import watch_steps
 from tests.faults.crash.support.service import Delivery, Workspace
 from tests.support.async_adapter import AsyncFacade

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from journal._effects import endings, ledger, outcomes
+from journal._engine.effects import endings, ledger, outcomes
 from tests.faults.operations.permanent_failures.histories import VIOLATIONS, Result, Runner, explore
 from tests.faults.operations.permanent_failures.shop import ROUTES
 from tests.support.processes import Processes

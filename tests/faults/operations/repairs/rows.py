@@ -1,10 +1,10 @@
 """Compares what a consumer with several workers has stored with the model."""
 
 from journal import Journal
-from journal._consumers.progress import deferred
-from journal._format.records import CursorRow
-from journal._format.tables import DEFERRED_EVENTS
-from journal._log.cursors import read_row
+from journal._base.format.records import CursorRow
+from journal._base.format.tables import DEFERRED_EVENTS
+from journal._engine.consumers.progress import deferred
+from journal._engine.log.cursors import read_row
 from tests.faults.operations.repairs.model import Model, ViolationError
 from tests.faults.operations.repairs.service import CONSUMER
 

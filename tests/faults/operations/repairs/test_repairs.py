@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from journal._consumers.progress import delays
-from journal._consumers.repairs import resolutions
-from journal._retention import compaction
+from journal._engine.consumers.progress import delays
+from journal._engine.consumers.repairs import resolutions
+from journal._ops.retention import compaction
 from recovery.scheduling.groups import Groups
 from tests.faults.operations.repairs.histories import SITUATIONS, Service, run_history
 from tests.faults.operations.repairs.model import ViolationError

@@ -11,7 +11,7 @@ from typing import Final
 import journal
 from journal._backends.lmdb.endpoint import open_mirror_control
 from journal._backends.lmdb.mirror.format import MirrorFiles
-from journal._format.tables import MIRROR_KEY
+from journal._base.format.tables import MIRROR_KEY
 from journal.errors import CorruptRecordError, JournalUnavailableError
 from tests.faults.powerloss.checker import Expectations, missing_writes
 from tests.support.lmdb_files import read_rows

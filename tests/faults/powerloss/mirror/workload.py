@@ -24,7 +24,7 @@ from journal import NotPerformed
 from journal._backends.lmdb.endpoint import open_mirror_control
 from journal._backends.lmdb.mirror import control, format as mirror_format, writer
 from journal._backends.lmdb.mirror.format import Mark, MirrorFiles
-from journal._support import files
+from journal._base.support import files
 from tests.faults.powerloss.commands import KEYS
 from tests.faults.powerloss.mirror.checker import DISKS, JOURNAL, MIRROR
 from tests.faults.powerloss.providers import STREAM, Providers

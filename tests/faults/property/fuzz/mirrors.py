@@ -19,7 +19,7 @@ import journal
 from journal._backends.lmdb.format import CONTENT, with_checksum
 from journal._backends.lmdb.mirror import writer
 from journal._backends.lmdb.mirror.format import FILE_NAMES, HEADER_BYTES, MARK_BYTES, Mark
-from journal._format.tables import MIRROR_KEY
+from journal._base.format.tables import MIRROR_KEY
 from tests.faults.property.fuzz.pages import DATA_BYTES_MAX
 from tests.support.cli import run
 from tests.support.processes import receive_from_parent, send_to_parent

@@ -8,8 +8,8 @@ from typing import Any, Final
 import pytest
 from hypothesis import example, given, strategies as st
 
-from journal._codec.keys import decode_key, encode_key, encode_prefix, encoded_key_text, has_prefix, key_text
-from journal._support.sizes import KEY_BYTES_MAX, TUPLE_BYTES_MAX
+from journal._base.codec.keys import decode_key, encode_key, encode_prefix, encoded_key_text, has_prefix, key_text
+from journal._base.support.sizes import KEY_BYTES_MAX, TUPLE_BYTES_MAX
 from tests.faults.property.model import Key, order, starts_with
 
 # Characters near the encoding's marker bytes, and on both sides of the surrogate range.

@@ -10,7 +10,7 @@ from hypothesis import given, settings, strategies as st
 
 import journal
 from journal._backends.lmdb.format import HEADER_KEY, OWNERS, log_key
-from journal._format.tables import MIRROR_KEY, MOVE_KEY, RESTORED_KEY
+from journal._base.format.tables import MIRROR_KEY, MOVE_KEY, RESTORED_KEY
 from journal.testing.memory import temporary_directory
 from tests.faults.property.fuzz.mirrors import COMPLETE, REFUSED, TORN, Change, Files, Results, build_sample, serve
 from tests.support.processes import Processes

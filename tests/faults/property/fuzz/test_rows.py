@@ -10,9 +10,9 @@ from hypothesis import example, given, strategies as st
 import journal
 from journal import Journal, JournalError
 from journal._backends.lmdb.format import HEADER_KEY, OWNERS, log_key, with_checksum
-from journal._format.tables import CURSORS, RESTORED_KEY, identity_key
-from journal._log.snapshots import read_snapshot
-from journal._log.streams import FIRST_EPOCH
+from journal._base.format.tables import CURSORS, RESTORED_KEY, identity_key
+from journal._engine.log.snapshots import read_snapshot
+from journal._engine.log.streams import FIRST_EPOCH
 from journal.errors import CompactedCursorError, EffectPrunedError, UnsupportedFormatError
 from journal.testing.memory import temporary_directory
 from tests.support.golden import GOLDEN, LONG_KEY, TUPLE_KEY

@@ -16,9 +16,9 @@ import pydantic
 import pytest
 from hypothesis import event, example, given, strategies as st
 
-from journal._codec.errors import TypeMismatchError, ValueRejectedError
-from journal._codec.payloads import Codec
-from journal._support.sizes import VALUE_BYTES_MAX, VALUE_DEPTH_MAX
+from journal._base.codec.errors import TypeMismatchError, ValueRejectedError
+from journal._base.codec.payloads import Codec
+from journal._base.support.sizes import VALUE_BYTES_MAX, VALUE_DEPTH_MAX
 
 
 class Suit(enum.StrEnum):

@@ -3,8 +3,8 @@
 import functools
 from typing import Any
 
-from journal._runtime.group_commit import GroupCommit
-from journal._storage import EMPTY_STREAM, Conflict, Pending, Write
+from journal._base.storage import EMPTY_STREAM, Conflict, Pending, Write
+from journal._engine.runtime.group_commit import GroupCommit
 
 
 def stale_guard(opened: Any) -> None:

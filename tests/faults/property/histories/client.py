@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, cast
 
 import journal
 from journal import Reducer, SequenceConflictError, Transaction
-from journal._runtime import state_cache
+from journal._engine.runtime import state_cache
 from tests.faults.crash.support.injection import NEVER, CrashInjector, around
 from tests.faults.property.histories.history import (
     Call,

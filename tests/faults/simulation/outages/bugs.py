@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from journal._consumers.concurrent import coordinator
-from journal._consumers.events.effect_calls import ConsumerWork
+from journal._engine.consumers.concurrent import coordinator
+from journal._engine.consumers.events.effect_calls import ConsumerWork
 from recovery.scheduling.providers import Providers
 from recovery.scheduling.retry_queue import Backoff
 from recovery.scheduling.scheduler import Scheduler

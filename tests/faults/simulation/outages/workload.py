@@ -11,9 +11,9 @@ import pytest
 from greenlet import getcurrent
 
 from journal import Committed, Intent, Journal, NotPerformed, RetryAfter
-from journal._runtime import sync_driver
-from journal._runtime.watcher import Watcher
-from journal._storage import Pending
+from journal._base.storage import Pending
+from journal._engine.runtime import sync_driver
+from journal._engine.runtime.watcher import Watcher
 from tests.faults.simulation import processes, scheduler
 from tests.faults.simulation.outages.delays import Delays
 from tests.faults.simulation.outages.plans import ARRIVAL_SECONDS, Order, Plan

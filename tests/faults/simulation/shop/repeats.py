@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final
 
 from journal import NotPerformed
-from journal._format.records import UNCERTAIN, StoredEffectEvent
+from journal._base.format.records import UNCERTAIN, StoredEffectEvent
 from tests.faults.simulation.audit import is_open
 from tests.faults.simulation.processes import current_call
 from tests.faults.simulation.providers import Declined

@@ -10,8 +10,8 @@ from operator import methodcaller
 from typing import TYPE_CHECKING, Any, Final
 
 from journal import Committed, EffectFailedError, Execute, Intent, NotPerformed, Refused
-from journal._codec.keys import decode_key
-from journal._format.records import FAILED, INTENT, UNCERTAIN, VIA_RESOLVE, StoredEffectEvent
+from journal._base.codec.keys import decode_key
+from journal._base.format.records import FAILED, INTENT, UNCERTAIN, VIA_RESOLVE, StoredEffectEvent
 from journal.errors import EffectConflictError, EffectInFlightError
 from tests.faults.simulation.processes import current_call
 from tests.faults.simulation.providers import THROTTLE_COUNTS, Declined

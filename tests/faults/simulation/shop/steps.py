@@ -6,7 +6,7 @@ from contextvars import Context
 from typing import TYPE_CHECKING, Any, Final
 
 from journal import NotPerformed, Refused, Transaction
-from journal._format.records import INTENT, StoredEffectEvent
+from journal._base.format.records import INTENT, StoredEffectEvent
 from tests.faults.simulation.processes import Call, current_call
 from tests.faults.simulation.providers import Declined, Provider
 from tests.faults.simulation.scheduler import SECOND, pause

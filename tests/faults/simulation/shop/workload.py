@@ -13,17 +13,23 @@ import msgspec
 import structlog
 
 from journal import Committed, Refused, SequenceConflictError
-from journal._audit.log_writer import EventLog
-from journal._codec.keys import decode_key
-from journal._commands.execution import _RejectedError
-from journal._format.packing import encode
-from journal._format.records import COMMAND_KEY_PART, REFUSAL_KEY_PART, OperationRecord, StepRecord, StoredEffectEvent
-from journal._format.tables import LOG_SECRET_KEY
-from journal._log.cursors import read_cursor
-from journal._primitives import holds
-from journal._restore import lost_work
-from journal._storage import Pending, Receipt, Row, Write
-from journal._timers.firing import _OutdatedError
+from journal._base.codec.keys import decode_key
+from journal._base.format.packing import encode
+from journal._base.format.records import (
+    COMMAND_KEY_PART,
+    REFUSAL_KEY_PART,
+    OperationRecord,
+    StepRecord,
+    StoredEffectEvent,
+)
+from journal._base.format.tables import LOG_SECRET_KEY
+from journal._base.primitives import holds
+from journal._base.storage import Pending, Receipt, Row, Write
+from journal._engine.commands.execution import _RejectedError
+from journal._engine.log.cursors import read_cursor
+from journal._engine.logging.log_writer import EventLog
+from journal._engine.timers.firing import _OutdatedError
+from journal._ops.restore import lost_work
 from journal.errors import EffectConflictError, InvalidOperationError
 from journal.values.admin import Released
 from tests.faults.simulation.consumers import ATTENDANCE_STEPS, RETRIES, UNBLOCKING_STEPS_MAX

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from journal._primitives import holds
-from journal._restore import lost_work
-from journal._restore.loss_finder import LossFinder
+from journal._base.primitives import holds
+from journal._ops.restore import lost_work
+from journal._ops.restore.loss_finder import LossFinder
 from tests.faults.operations.restores.holds.histories import History, ViolationError, histories, run
 
 

@@ -12,7 +12,7 @@ from starlette.testclient import TestClient
 
 import journal
 from journal import Committed, Intent
-from journal._support import sizes
+from journal._base.support import sizes
 from journal.ui import create_app
 from tests.faults.property.fuzz.outbox import entries
 from tests.support import cli

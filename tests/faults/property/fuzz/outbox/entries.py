@@ -4,7 +4,7 @@ import time
 from random import Random
 from typing import Any
 
-from journal._support.sizes import VALUE_BYTES_MAX
+from journal._base.support.sizes import VALUE_BYTES_MAX
 from tests.support.outbox import call_function, insert_stored, stored_entry
 
 _NUMBERS = [-(2**63), -2, -1, 0, 1, 2**31, 2**61, 2**62, 2**63 - 1]

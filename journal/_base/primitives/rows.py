@@ -1,0 +1,58 @@
+"""Reading many rows, and joining several writes into one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from typing import Any, Final
+
+from journal._base import storage as store
+from journal._base.storage import Reader, Row, SpaceClass, Write
+from journal._base.support.generics import T
+
+KEYS_PER_READ: Final = 2_048
+"""Bounds the size of one reply from a remote store."""
+_NO_POSITION: Final = 1 << 62
+"""A guard that no row matches."""
+
+
+def pages(items: Iterable[T], size: int = store.PAGE_RECORDS) -> Iterator[list[T]]:
+    """Yield items in lists that are small enough for one read or commit."""
+    remaining = iter(items)
+    while page := list(islice(remaining, size)):
+        yield page
+
+
+def get_all(reader: Reader, wanted: Iterable[bytes]) -> dict[bytes, Row[Any] | None]:
+    """Read any number of rows, by key."""
+    found: dict[bytes, Row[Any] | None] = {}
+    for page in pages(dict.fromkeys(wanted), KEYS_PER_READ):
+        found.update(zip(page, reader.get(page), strict=True))
+    return found
+
+
+def all_rows(reader: Reader, prefix: bytes) -> list[Row[Any]]:
+    """Read all rows with a prefix."""
+    return list(store.checked(store.scan_all(reader, prefix)))
+
+
+def combine(writes: Iterable[Write]) -> Write:
+    """Return one atomic write with the contents of several, and the highest of their space classes.
+
+    If they expect different versions of a row, one of them is out of date, so the result conflicts.
+    """
+    guards: dict[bytes, int] = {}
+    records: list[Any] = []
+    rows: list[tuple[bytes, bytes | None]] = []
+    space_class, restore_id, restored_at = SpaceClass.NEW_WORK, "", None
+    for write in writes:
+        for key, position in write.guards.items():
+            if guards.setdefault(key, position) != position:
+                guards[key] = _NO_POSITION
+        records += write.records
+        rows += write.rows
+        space_class = max(space_class, write.space_class)
+        restore_id = restore_id or write.restore_id
+        if write.restored_at is not None:
+            restored_at = write.restored_at
+    return Write(guards, records, rows, space_class, restore_id=restore_id, restored_at=restored_at)

@@ -1,0 +1,13 @@
+"""A consumer that has several workers. A failure blocks only its own group, so the consumer is one endless walk.
+
+`recovery.scheduling` chooses the events, and `recovery.settler` settles them. These modules connect both to the
+journal, and each imports only from those below it:
+
+    coordinator  the main loop, which starts and ends each event's turn, and follows an operator's actions
+    saver        commits the cursor with the rows of its waiting events
+    attempts     counts each event's failures, and chooses its delay
+    feed         reads new events, and deferred ones again
+
+Like the rest of `consumers`, they do no I/O of their own. They don't need locks either, because a worker only touches
+its own event, `Halts` and `Workers`.
+"""

@@ -1,0 +1,289 @@
+"""Gives a walk the journal's events, and what is recorded about their effects."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator
+from functools import cached_property, partial
+from operator import methodcaller
+
+from journal import errors
+from journal._base import storage
+from journal._base.format import records, tables
+from journal._base.primitives import requests
+from journal._base.support.redaction import error_text
+from journal._engine.consumers.events import conditions, shared_keys, waits
+from journal._engine.consumers.events.command_calls import ConsumerCommand
+from journal._engine.consumers.events.effect_calls import ConsumerEffect, ConsumerItem, ConsumerWork
+from journal._engine.consumers.events.read_ahead import ReadAhead
+from journal._engine.consumers.events.unfinished_effects import RetriedEffects, UnfinishedEffects, keys_of
+from journal._engine.consumers.progress import failures
+from journal._engine.consumers.progress.positions import WalkPositions, next_cursor
+from journal._engine.effects.calls import Progress, new_call
+from journal._engine.effects.options import options_of
+from journal._engine.log import outbox, reading
+from journal._engine.log.hooks import Hooks
+from journal._engine.log.metadata import trace_ids
+from journal._engine.log.restores import last_restore, surviving_cursor
+from journal._engine.log.streams import check_cursor, cursor_reads, read_floor
+from journal._engine.timers import polling
+from journal.values import Committed
+from recovery import Execute, Intent, Settled, Stop
+from recovery.intents import MASKED_TEXT, StopReason
+from recovery.source import EventWork, WalkOptions
+
+
+class JournalSource:
+    """The journal's implementation of `recovery.source.Source`, which documents most of the methods.
+
+    The effects carry the name of the `consumer`, if there is one, and its `EffectCall.fence`. With a
+    `recovery_deadline`, `seek` first fires the due timers, for a `recover` that has to end by then.
+
+    Attributes:
+        head: The end of the log at the last `seek`.
+        last_read: The last event that was read, or else the cursor at which the walk started.
+    """
+
+    _scan: reading.Scan
+    _is_watched = False
+    """Whether a `Watch` follows each search, so that a search may miss the latest commits of other handles."""
+
+    def __init__(
+        self,
+        ctx: requests.Context,
+        hooks: Hooks,
+        options: WalkOptions[Committed],
+        unfinished: UnfinishedEffects,
+        *,
+        consumer: str = "",
+        fence: bytes = b"",
+        recovery_deadline: float | None = None,
+    ) -> None:
+        self._consumer = consumer
+        self._fence = fence
+        self._recovery_deadline = recovery_deadline
+        self._ctx = ctx
+        self._hooks = hooks
+        self._options = options
+        self._reader: storage.Reader = ctx.store
+        self._unfinished = unfinished
+        self._ahead = ReadAhead(ctx) if ctx.store.is_remote else None
+        self._unfinished_keys: dict[object, list[bytes]] | None = None  # They are read with the first page of a search.
+        self._pages: Iterator[list[Committed]] = iter(())
+        self.head = 0
+        self.last_read = 0
+        self._read_through = 0
+        self._restore: records.RestoredRow | None = None
+
+    @cached_property
+    def _retried(self) -> RetriedEffects:
+        """The unfinished effects of any single event, whereas `_unfinished` only has the possible orphans."""
+        return RetriedEffects(self._ctx, self._options.on_orphaned, self._consumer)
+
+    def seek(self, from_cursor: int, through: int = sys.maxsize) -> requests.Steps[int]:
+        """Choose the events to walk, up to `through` or the present head. Return the cursor before the first."""
+        self.last_read = yield from self._search(int(from_cursor), through)
+        return self.last_read
+
+    def _search(
+        self, cursor: int, through: int, check: Callable[[storage.Reader], object] | None = None
+    ) -> requests.Steps[int]:
+        ctx = self._ctx
+        stream = self._options.stream
+        size = 2 if through == cursor + 1 else None  # A retry needs one event, and the next one to end its scan.
+
+        # One round trip fetches what the usual walk needs. `reader` then answers those reads from memory.
+        first_read = reading.Scan(ctx.store, stream, max(cursor, 0), size=size).next_read(storage.PAGE_RECORDS)
+        waiting = partial(outbox.first_page, start=ctx.outbox_start)
+        reads: list[Callable[[storage.Reader], object]] = [waiting, *cursor_reads(stream), first_read]
+        reads += self._unfinished.first_reads()
+        if check is not None:
+            reads.append(check)
+        if self._recovery_deadline is not None:
+            reads.append(polling.has_timers)
+        origin = ctx.store.recent() if self._is_watched else ctx.store
+        reader = yield from requests.Read(lambda _: storage.read_ahead(origin, *reads))
+        if self._recovery_deadline is not None and (yield from requests.Read(lambda _: polling.has_timers(reader))):
+            yield from polling.fire_before_recovery(ctx, self._hooks, self._recovery_deadline)
+            reader = ctx.store  # What was read ahead lacks the events of the timers.
+        if ctx.drains_outbox and (yield from requests.Read(lambda _: waiting(reader))):
+            yield from outbox.drain(ctx, self._hooks)
+            reader = ctx.store  # What was read ahead lacks the events from the outbox.
+
+        # Read the head before the last restore. This read may be the one that discovers a failover, and in the other
+        # order we would miss that restore and continue from a position that it has lost.
+        self.head = yield from requests.Read(lambda _: reader.head())
+        # Check the cursor after reading the head. An operator may resolve or resend an old event just before the
+        # application appends a new one. If both came between the check and the read, we would see only the new event,
+        # and let it overtake the old one.
+        if check is not None:
+            yield from requests.Read(lambda _: check(reader))
+        self._restore = yield from last_restore(ctx)
+        if self._restore is not None:
+            reader = ctx.store  # The restore may have lost what was read ahead.
+            cursor = yield from requests.Read(partial(surviving_cursor, cursor=cursor, head=self.head))
+
+        through = min(through, self.head)  # Later events are for the next search.
+        self._unfinished_keys = None
+        self._reader = reader
+        self._scan = reading.Scan(reader, stream, cursor, through=through, size=size)
+        self._pages = self._read_pages(cursor, through)
+        yield from requests.Read(lambda _: check_cursor(reader, stream, cursor, self.head))
+        return cursor
+
+    def describe(self, settled: Settled) -> WalkPositions:
+        """Return how far the walk with this result has got."""
+        return WalkPositions(
+            stream=self._options.stream,
+            last_settled=int(settled),
+            last_read=self.last_read,
+            read_through=self._read_through,
+            backup_head=None if self._restore is None else self._restore.head,
+        )
+
+    def finish(self, settled: Settled, next_parked: int | None = None) -> requests.Steps[Settled]:
+        """Log the walker's result, and return it with the cursor from which the next walk should start."""
+        cursor = next_cursor(self.describe(settled), next_parked)
+        stop = settled.stopped
+        if stop is not None:
+            stop = masked(self._ctx, failures.with_retry_after(self._ctx, stop))
+        settled = Settled(cursor, **vars(settled) | {"stopped": stop, "stream": self._options.stream})
+        yield log_line(settled, self._consumer)
+        return settled
+
+    def read_page(self) -> requests.Steps[list[ConsumerWork]]:
+        try:
+            return (yield from requests.Read(lambda _: self._next_work(), is_long=True))
+        # A failover during this walk has lost the events that we were about to read. The caller's cursor isn't at
+        # fault, so end the walk normally. The next recovery continues after the gap.
+        except errors.InvalidCursorError:
+            return []
+
+    def _next_work(self) -> list[ConsumerWork]:
+        page = next(self._pages, [])
+        if not page:
+            return []
+        self.last_read = page[-1].position
+        if self._ahead is not None:
+            self._ahead.events = page
+        if self._unfinished_keys is None:
+            first = page[0].position
+            self._unfinished_keys = self._unfinished.read(self._options.stream, first, self.head, self._reader)
+        work_items = []
+        for event in page:
+            work: ConsumerWork = EventWork(
+                event,
+                unfinished=keys_of(event, self._unfinished_keys),
+                # An event that may have crashed the process must run alone, or the next crash would leave other
+                # workers' effects in doubt too. Run the events before it one at a time, so that all have ended.
+                blocks_walk=event.position <= self._unfinished.last_suspect,
+                size_bytes=self._scan.largest_event_bytes,
+            )
+            work_items.append(work)
+        return work_items
+
+    def _read_pages(self, cursor: int, through: int) -> Iterator[list[Committed]]:
+        """Yield the events. Only a pass that reaches its end shows that no event follows the last one."""
+        yield from reading.unless_lost(self._ctx.store, self._scan.pages(self._hooks.schema, sys.maxsize), cursor)
+        self._read_through = through
+
+    def prepare(self, item: Intent | Execute, work: ConsumerWork) -> ConsumerItem:
+        committed = work.committed
+        fence = work.fence or self._fence
+        if isinstance(item, Execute):
+            return ConsumerCommand(
+                self._ctx,
+                self._hooks,
+                item,
+                committed,
+                consumer=self._consumer,
+                fence=fence,
+                on_missing_event=_raise_unless_lost,
+            )
+        intent = item
+        options = options_of(intent, has_policy=self._options.on_unresolved is not None)
+        call = new_call(self._ctx, intent, options, committed.position)
+        call.consumer = self._consumer
+        call.fence = fence
+        call.event = committed
+        call.event_key = tables.identity_key(committed.stream, committed.epoch, committed.op_id)
+        call.on_missing_event = _raise_unless_lost
+        call.check_foreign = shared_keys.check_unfinished
+        if call.options.provider in work.open_circuits:
+            call.open_circuit = call.options.provider
+        if work.handled_keys:
+            call.is_compensation = True
+        if intent.give_up_if is not None:
+            call.is_unwanted = partial(conditions.is_unwanted, self._ctx, self._hooks, intent.give_up_if, committed)
+        call.trace_ids = trace_ids(committed.metadata)
+        return ConsumerEffect(intent, call.encoded_key, Progress(call, must_stop=self._options.must_stop))
+
+    def prefetch(self, items: list[ConsumerItem]) -> requests.Steps[None]:
+        effects = []
+        keys = []
+        for item in items:
+            if isinstance(item, ConsumerEffect):  # A command reads how it has ended in its own turn.
+                effects.append(item)
+                keys.append(item.progress.call.row_key)
+        if not effects:
+            return
+        ahead = self._ahead
+        rows = None if ahead is None else ahead.find(keys)
+        if rows is None:
+            get = methodcaller("get", keys)
+            read = requests.Read(
+                get if ahead is None else partial(ahead.read, [effect.progress.call for effect in effects]),
+                is_long=len(keys) > storage.PAGE_RECORDS,
+            )
+            try:
+                # This runs for each settled event, where `yield from` would add about 1% to the work.
+                rows = yield read
+            except errors.CorruptRecordError:  # The affected effect raises it again in its turn.
+                return
+        for index, effect in enumerate(effects):
+            row = rows[index]
+            call = effect.progress.call
+            if row is not None and row.record.phase is records.ACCEPTED and not call.mismatch(row.record):
+                effect.is_accepted = not shared_keys.may_be_other_effect(call, row.record)
+            effect.progress.last_seen = row  # Unless it is accepted, the effect protocol decides.
+
+    def find_orphan(self, work: ConsumerWork) -> requests.Steps[errors.Key | None]:
+        return self._unfinished.find_orphan(work)
+
+    def passes_logged(self, committed: Committed) -> bool:
+        return self._restore is not None and committed.position <= self._restore.passes_logged_through
+
+    def stop_reason(self, work: ConsumerWork, error: Exception) -> requests.Steps[StopReason | None]:
+        return waits.stop_reason(work, error, self._consumer, self._retried)
+
+    def note_last(self, work: ConsumerWork) -> None:
+        """Do nothing, because the caller keeps the cursor."""
+
+
+def _raise_unless_lost(position: int, reader: storage.Reader) -> None:
+    if surviving_cursor(reader, position, reader.head()) == position:
+        problem = (
+            f"the event at position {position} was deleted after this call had read it, so its effects cannot run. "
+            "Use a saved cursor, which protects its unread events from deletion."
+        )
+        raise errors.CompactedCursorError(position - 1, max(position, read_floor(reader, None)), problem=problem)
+
+
+def masked(ctx: requests.Context, stop: Stop) -> Stop:
+    """Return a stop, after making it print without secrets. Most callers log it."""
+    if stop.error is not None:
+        vars(stop.error)[MASKED_TEXT] = error_text(stop.error, ctx.redact, unwraps=False)
+    return stop
+
+
+def log_line(settled: Settled, consumer: str) -> requests.Log:
+    """Return the log line for the result of a walk."""
+    fields = {"cursor": int(settled), **vars(settled)}
+    if stop := fields.pop("stopped"):
+        fields |= {name: getattr(stop, name) for name in ("position", "stream", "op_id", "key", "reason")}
+        if consumer:
+            fields["consumer"] = consumer
+        return requests.Log(
+            "info" if stop.reason in ("timeout", failures.WAITING) else "warning", "recovery_stopped", fields
+        )
+    return requests.Log("info", "recovery_settled", fields)

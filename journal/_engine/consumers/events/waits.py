@@ -1,0 +1,50 @@
+"""Decides what a `RetryAfter` from `intents` means: that the event isn't ready, or that a provider is throttling it.
+
+A *wait* is no failure, so it replaces the event's stored failure, along with its count of attempts and its doubt. It
+must therefore never stand in for an effect that is failing, whose alarm it would silence.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from journal._base.format.records import CLEARED, UNCERTAIN, VIA_RESOLVE, StoredEffectEvent
+from journal._base.primitives.requests import Read, Steps
+from journal._base.storage import Reader
+from journal._base.support.marks import FROM_EFFECT, SENT_ONCE, has_mark
+from journal._engine.consumers.events.effect_calls import ConsumerWork
+from journal._engine.consumers.events.unfinished_effects import RetriedEffects, keys_of
+from journal._engine.effects import ledger
+from journal.errors import RetryAfter
+from recovery.intents import StopReason
+
+
+def stop_reason(
+    work: ConsumerWork, error: Exception, consumer: str, effects: RetriedEffects
+) -> Steps[StopReason | None]:
+    """Return "waiting" for a wait, "failed" for a throttle, or `None` if the exception isn't a `RetryAfter`."""
+    if not isinstance(error, RetryAfter):
+        return None
+    if has_mark(error, FROM_EFFECT) or has_mark(error, SENT_ONCE):  # It has only passed through `intents`.
+        return "failed"
+    if work.order_error is not None:  # An event without a group blocks all later ones, which needs an alarm.
+        return "failed"
+    if (yield from Read(partial(_has_unfinished, work, consumer, effects), is_long=True)):
+        return "failed"
+    return "waiting"
+
+
+def _has_unfinished(work: ConsumerWork, consumer: str, effects: RetriedEffects, reader: Reader) -> bool:
+    """Return whether the event has an unfinished effect that this turn hasn't passed, and no other consumer owns."""
+    event = work.committed
+    passed = {effect.encoded_key for effect in work.effects[: len(work.outcomes)]}
+    encoded_keys = set(keys_of(event, effects.read(event.stream, event.position, reader.head(), reader))) - passed
+    states = filter(None, (ledger.read_effect(reader, key) for key in encoded_keys))
+    own = (state.record for state in states if not consumer or state.record.consumer in ("", consumer))
+    return any(map(_is_unfinished, own))
+
+
+def _is_unfinished(entry: StoredEffectEvent) -> bool:
+    if entry.phase is UNCERTAIN:
+        return entry.via is not VIA_RESOLVE and entry.reason != ledger.CONTINUED
+    return entry.phase is not CLEARED and not ledger.is_final(entry)

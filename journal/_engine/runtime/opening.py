@@ -1,0 +1,85 @@
+"""The steps of opening a journal. `open` and `open_async` both take them, so add any new step here."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import weakref
+from functools import partial
+
+from journal._backends.memory import MemoryStore
+from journal._base import storage
+from journal._base.format import packing, tables
+from journal._engine.log import outbox
+from journal._engine.log.tags import needs as tag_needs
+from journal._engine.runtime.handle import Handle
+from journal._engine.runtime.options import OpenOptions
+from journal._engine.runtime.sync_driver import SyncDriver
+from journal._engine.runtime.timer_thread import TimerThread
+from journal.errors import CorruptRecordError, JournalBusyError, JournalFullError
+
+
+def open_handle(options: OpenOptions) -> Handle:
+    """Open the store, and record what other processes must know about this one. The call blocks."""
+    handle = Handle(options)
+    handle.ctx.start_timers = TimerThread(handle).start
+    # A strong reference would form a cycle, which would keep a dropped handle open.
+    weak_handle = weakref.proxy(handle)
+    handle.ctx.run_blocking = lambda steps: SyncDriver(weak_handle).run(steps)
+    try:
+        # Check the types first. The later steps write settings that other processes obey, and those would
+        # stay in force even though this release was then rejected.
+        handle.type_check.declare(handle.hooks.schema)
+        _load_log_secret(handle)
+        _save_tags(handle)
+        _guard_outbox(handle)
+    except BaseException:
+        handle.finish_close()
+        raise
+    return handle
+
+
+def _save_tags(handle: Handle) -> None:
+    """Record which streams this handle's tags need, so that `compact` keeps them in every process."""
+    if not (handle.store.owner and handle.hooks.tags):
+        return
+    decision = storage.Decision(partial(tag_needs.save, handle.hooks))
+    handle.background.repairs.append(decision)
+    try:
+        if tag_needs.unsaved_rows(handle.hooks, handle.store):
+            handle.group.commit_one(decision)
+    except (JournalFullError, JournalBusyError, CorruptRecordError) as error:
+        # A service must start on such a journal, for example to finish its effects or to free space.
+        handle.ctx.postpone(decision)
+        handle.log.emit("warning", "tags_not_recorded", reason=str(error))
+
+
+def _load_log_secret(handle: Handle) -> None:
+    """Read the secret of `content_digest`. The first writer creates it, so that every later backup has it."""
+    if not handle.store.owner or handle.store.location == MemoryStore.location:
+        return
+    key = tables.LOG_SECRET_KEY
+    # A service must start on a full, busy or corrupt journal. A restore then treats its lines like older ones.
+    with contextlib.suppress(JournalFullError, JournalBusyError, CorruptRecordError):
+        while (secret := storage.read_value(handle.store, key, bytes)) is None:
+            handle.group.commit_one(storage.Write({key: 0}, rows=[(key, packing.encode(os.urandom(32)))]))
+        handle.log.secret = secret
+        handle.background.repairs.append(storage.Decision(partial(_restore_log_secret, secret)))
+
+
+def _guard_outbox(handle: Handle) -> None:
+    """Require this handle's checks for enqueued events, and drain the unchecked ones at each heartbeat."""
+    if not (handle.ctx.drains_outbox and handle.hooks.checks):
+        return
+    decision = outbox.add_checks(handle.hooks)
+    handle.background.repairs.append(decision)
+    if handle.hooks.checks - outbox.required_checks(handle.store):
+        handle.group.commit_one(decision)
+    handle.background.drain_unchecked = lambda: SyncDriver(handle).run(outbox.drain_unchecked(handle.ctx, handle.hooks))
+
+
+def _restore_log_secret(secret: bytes, reader: storage.Reader, _: object) -> storage.Write:
+    """Store the secret again if a failover has lost it, so that the digests in the logs can still be compared."""
+    (stored,) = reader.get([tables.LOG_SECRET_KEY])
+    rows = [] if stored else [(tables.LOG_SECRET_KEY, packing.encode(secret))]
+    return storage.Write(rows=rows)

@@ -1,0 +1,452 @@
+"""An operator's actions on a consumer. None of them decodes an event, or needs the consumer to be running."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import chain
+from typing import NamedTuple
+
+from msgspec.structs import asdict, replace
+
+from journal._base import storage
+from journal._base.codec.keys import decode_key
+from journal._base.format import tables
+from journal._base.format.records import (
+    ACCEPTED,
+    FAILED,
+    VIA_RESOLVE,
+    ActionRow,
+    ConsumerFailure,
+    CursorRow,
+    StoredEffectEvent,
+)
+from journal._base.primitives import holds
+from journal._base.primitives.requests import Context, Read, Steps
+from journal._base.primitives.validation import check_bool, check_choice, check_int
+from journal._base.support.times import to_datetime
+from journal._engine.consumers.events.unfinished_effects import named_after
+from journal._engine.consumers.progress import deferred, ownership
+from journal._engine.consumers.repairs import cursor_actions, resolutions
+from journal._engine.effects import ledger
+from journal._engine.log import cursors, reading, streams
+from journal.errors import CorruptRecordError, EffectConflictError
+from journal.values import Committed
+from journal.values.admin import CursorAction, CursorMove
+
+
+def retry(
+    ctx: Context, name: str, position: int | None, action: ActionRow, listed: CursorAction | None = None
+) -> Steps[bool]:
+    """End a consumer's delay, or let it try a parked event. See `Admin.retry_consumer`."""
+
+    def choose(reader: storage.Reader) -> cursor_actions.Change | None:
+        row = require_cursor(reader, name)
+        has_open_circuits = row.waiting is not None and bool(row.waiting.open_circuits)
+        if position is None:
+            if row.failure is not None:
+                return action, replace(row, failure=replace(row.failure, not_before=0))
+            is_waiting = has_open_circuits or any(deferred.read_failures(reader, name, row))
+            return (action, row) if is_waiting else None
+        last = cursor_actions.read_last(reader, name, check_int(position, "position"), ctx.action_indexes.copy())
+        # An event that waits for a provider has no row of its own, so any event that the consumer has read may be one.
+        may_wait_for_provider = has_open_circuits and position <= row.last_read
+        is_unparked = last is None and listed is None
+        is_blocking = is_unparked and (may_wait_for_provider or deferred.read_failure(reader, name, row, position))
+        if is_blocking and not deferred.has_passed(reader, name, row, position):
+            return replace(action, position=position), row  # Without a stream, this does not count as a parked event.
+        if last is None or _has_changed(listed, last):
+            return None
+        if row.stream not in (None, last.stream):  # The cursor used to read other streams, perhaps before a deletion.
+            raise ValueError(
+                f"consumer {name!r} only reads stream {row.stream!r}, so it would never retry the event at position "
+                f"{position}, which is in stream {last.stream!r}. If that event's effects should still happen, "
+                "perform them by hand."
+            )
+        if failed_key := resolutions.find_permanent_failure(reader, position, [last.key]):
+            raise ValueError(
+                f"effect {decode_key(failed_key)!r} failed permanently, and a retry would not send it. "
+                "If you want to run it again, resolve it as not performed, as `journal show` describes."
+            )
+        return replace(action, position=last.position, stream=last.stream, op_id=last.op_id, key=last.key), row
+
+    return _commit_if_chosen(ctx, name, choose)
+
+
+def pause(ctx: Context, name: str, action: ActionRow) -> Steps[bool]:
+    """Pause a consumer, and return whether it was running before. See `Admin.pause`."""
+
+    def choose(reader: storage.Reader) -> cursor_actions.Change | None:
+        row = require_cursor(reader, name)
+        if row.kind not in cursors.EFFECT_KINDS:
+            raise ValueError(f"cursor {name!r} runs no effects. Pass a name that consumer() or recover() uses.")
+        is_paused = cursor_actions.read_index(reader, name, ctx.action_indexes.copy()).pause is not None
+        return None if is_paused else (action, row)
+
+    return _commit_if_chosen(ctx, name, choose)
+
+
+def resume(ctx: Context, name: str, action: ActionRow, expected: int | None) -> Steps[bool]:
+    """End a consumer's pause, and return whether it had the expected one. See `Admin.resume`."""
+    if expected is not None:
+        check_int(expected, "expected_position")
+
+    def choose(reader: storage.Reader) -> cursor_actions.Change | None:
+        row = require_cursor(reader, name)
+        paused = cursor_actions.read_index(reader, name, ctx.action_indexes.copy()).pause
+        if paused is None or expected not in (None, paused.at):
+            return None
+        return action, replace(row, active_at=max(row.active_at, action.at))  # The pause must not count as a stall.
+
+    return _commit_if_chosen(ctx, name, choose)
+
+
+def _commit_if_chosen(
+    ctx: Context, name: str, choose: Callable[[storage.Reader], cursor_actions.Change | None]
+) -> Steps[bool]:
+    yield from Read(partial(require_cursor, name=name))
+    yield from Read(lambda store: cursor_actions.read_index(store, name, ctx.action_indexes), is_long=True)
+    return (yield from cursor_actions.commit(name, choose, None, ctx.action_indexes)) > 0
+
+
+def dismiss(
+    ctx: Context, name: str, position: int, action: ActionRow, listed: CursorAction | None = None
+) -> Steps[bool]:
+    """Dismiss an event that a consumer has parked, or whose effect has failed. See `Admin.dismiss_event`."""
+    action = replace(action, position=check_int(position, "position"))
+    yield from Read(partial(require_cursor, name=name))
+    seen = yield from Read(
+        lambda store: cursor_actions.read_last(store, name, position, ctx.action_indexes), is_long=True
+    )
+    failed = None if seen else (yield from Read(partial(_find_failed, name, position), is_long=True))
+
+    def choose(reader: storage.Reader) -> cursor_actions.Change | None:
+        row = require_cursor(reader, name)
+        last = cursor_actions.read_last(reader, name, position, ctx.action_indexes.copy())
+        if _has_changed(listed, last):
+            return None
+        if last is not None:
+            _check_resolved(reader, last)
+            done = replace(action, stream=last.stream, op_id=last.op_id, key=last.key)
+            return None if last.action == "dismiss" else (done, row)
+        # The effect may have been retried successfully since `_find_failed` read it. Dismissing a handled event would
+        # let an operator retry it later, which would run any intent whose key has changed.
+        if failed is None or ledger.read_effect(reader, failed.record.key) != failed:
+            return None
+        # A running consumer moves on from a permanent failure at once, but saves its cursor later. If we went by the
+        # saved cursor alone, an operator who acts in between couldn't dismiss a failure that is already listed.
+        is_passed = deferred.has_passed(reader, name, row, position) or ledger.is_permanent(failed.record)
+        event = resolutions.readable_event(reader, row, position)
+        if event is None or not is_passed:
+            return None
+        return replace(action, stream=event.stream, op_id=event.op_id, key=failed.record.key), row
+
+    return (yield from cursor_actions.commit(name, choose, None, ctx.action_indexes)) > 0
+
+
+def _check_resolved(reader: storage.Reader, last: ActionRow) -> None:
+    """Raise if an event's retry has reached an effect whose outcome an operator has yet to check."""
+    # Check a queued retry too. If its process was killed during the effect, the action is still "retry", and we would
+    # dismiss an event whose effect may have happened.
+    if last.action not in ("failed", "retry") or not last.key:
+        return
+    record = ledger.record_of(ledger.read_effect(reader, last.key))
+    if record is not None and resolutions.needs_resolution(record):
+        raise ValueError(
+            f"cannot dismiss the event at position {last.position}, because its effect {record.key!r} may have "
+            "happened. Check the provider, and resolve the effect first."
+        )
+
+
+def _has_changed(listed: CursorAction | None, last: ActionRow | None) -> bool:
+    """Return whether an operator has chosen an event from a list that no longer shows its last action."""
+    if listed is None:
+        return False
+    return last is None or cursor_actions.action_of(last) != replace(listed, waits_for=None)
+
+
+def _find_failed(name: str, position: int, reader: storage.Reader) -> ledger.State | None:
+    """Return the state of an effect that has failed for a consumer's event."""
+    for row in _failure_candidates(name, position, reader):
+        entry = row.record
+        is_failure = row.problem is None and isinstance(entry, StoredEffectEvent) and entry.phase is FAILED
+        if not is_failure or entry.is_finished_failure:
+            continue
+        # Without a name, the effect is from before the program has passed one to `recover`.
+        if entry.consumer in (name, "") and entry.event_position == position:
+            state = ledger.read_effect(reader, entry.key)
+            if state is not None and state.position == row.position:  # The log also has outdated records.
+                return state
+    return None
+
+
+def _failure_candidates(name: str, position: int, reader: storage.Reader) -> Iterator[storage.Row]:
+    """Yield the records that are likely to have an event's failure, and only then all failures."""
+    if not 0 < position <= reader.head():
+        return
+    if event := resolutions.readable_event(reader, require_cursor(reader, name), position):
+        yield from named_after(event, ledger.phase_prefix(FAILED), reader)
+        yield from reader.read_log(position, storage.PAGE_RECORDS)
+        yield from ledger.scan_phases(reader, FAILED)
+
+
+def park(ctx: Context, name: str, position: int, action: ActionRow, *, force: bool) -> Steps[None]:
+    """Let a consumer pass the event at which it has failed, or else any unread one. See `Admin.park_event`."""
+    check_bool(force, "force")
+    action = replace(action, position=check_int(position, "position"))
+    restored_at = ctx.store.restored_at
+    seen = yield from Read(partial(require_cursor, name=name))
+    _check_movable(name, seen)
+    first = yield from Read(lambda reader: reading.Scan(reader, seen.stream, seen.cursor).first(), is_long=True)
+    event = yield from Read(partial(_unread_event, seen, position), is_long=True)
+    is_first = first is not None and first.position == position
+    outdated = yield from Read(partial(_outdated_failure, name, seen, position), is_long=True)
+
+    def choose(reader: storage.Reader) -> cursor_actions.Change:
+        row = require_cursor(reader, name)
+        if not row.kind:
+            raise ValueError(
+                f"cursor {name!r} has no consumer. To pass the event, use `journal cursor --to {position}`."
+            )
+        not_stopped = f"consumer {name!r} is not stopped at position {position}. Check `journal status` again."
+        is_unread = not deferred.has_passed(reader, name, row, position) and row.stream == seen.stream
+        if event is None or not is_unread or row.kind not in cursors.EFFECT_KINDS:
+            raise ValueError(not_stopped)
+        is_next = is_first and row.cursor == seen.cursor
+        failure = read_failure(reader, name, row, position)
+        if failure == outdated:
+            failure = None
+        has_failed_earlier = failure is not None and not (failure.position or is_next)
+        if has_failed_earlier:
+            # After a restore, an event may have to be parked again before the consumer can reach it.
+            if not (force and _is_held(ctx, reader, name)):
+                raise ValueError(not_stopped)
+            failure = None
+        # A retry may have succeeded since the operator saw the failure, before the consumer could save its cursor.
+        # Parking would then cut off the remaining effects of an event that is no longer stuck.
+        if read_success(reader, failure):
+            raise ValueError(not_stopped)
+        if not force:
+            if failure is None:  # A process that crashes can't save a failure.
+                raise ValueError(f"{not_stopped} If this event crashes its process, use force.")
+            _check_outcomes_known(reader, name, replace(row, cursor=position - 1, failure=failure), position)
+        key = None if failure is None else failure.key
+        done = replace(action, previous=row.cursor, stream=event.stream, op_id=event.op_id, key=key)
+        return done, moved_row(row, position, action.at) if is_next else row
+
+    yield from _commit(name, choose, restored_at)
+
+
+def _is_held(ctx: Context, reader: storage.Reader, name: str) -> bool:
+    """Return whether a pause or a restore may keep a consumer from starting effects."""
+    is_paused = cursor_actions.read_index(reader, name, ctx.action_indexes.copy()).pause is not None
+    return is_paused or holds.is_restoring(reader)
+
+
+class Move(NamedTuple):
+    """The result of `move`, with the exact time of its oldest event."""
+
+    summary: CursorMove
+    oldest_at_ns: int | None
+
+    def logged(self) -> dict[str, object]:
+        """Return the `result` of its log line, which has the time in nanoseconds."""
+        return asdict(self.summary) | {"oldest_at": self.oldest_at_ns}
+
+
+def move(
+    ctx: Context, name: str, to: object, action: ActionRow, *, expected: int | None, force: bool, dry_run: bool
+) -> Steps[Move]:
+    """Move or delete a cursor. See `Admin.move_cursor`."""
+    check_bool(force, "force")
+    check_bool(dry_run, "dry_run")
+    restored_at = ctx.store.restored_at
+    if to is None and (yield from Read(partial(cursors.is_corrupt, name=name))):
+        needs_position = dry_run or expected is not None
+        if needs_position or not force:
+            advice = "if you want to delete it anyway, use force, without a dry run or an expected position"
+            raise CorruptRecordError(None, f"the position of cursor {name!r} cannot be read", advice=advice)
+        return (yield from _delete_corrupt(name, action, restored_at))
+
+    seen = yield from Read(partial(require_cursor, name=name))
+    result = yield from Read(partial(_preview, name, seen, to), is_long=True)
+    preview = result.summary
+    target = preview.cursor
+
+    def choose(reader: storage.Reader) -> cursor_actions.Change:
+        row = require_cursor(reader, name)
+        is_unexpected = expected is not None and check_int(expected, "expected_position") != row.cursor
+        # The preview ran outside this transaction. A running consumer may have advanced since, which is harmless. But
+        # if another operator has moved the cursor, the counts are stale, and we could run or drop effects unannounced.
+        has_changed = row.cursor < seen.cursor or (row.kind, _start(row)) != (seen.kind, _start(seen))
+        deletes_changed_row = target is None and row != seen
+        if is_unexpected or has_changed or deletes_changed_row:
+            raise ValueError(f"cursor {name!r} has changed, and is at position {row.cursor}. Preview the move again.")
+        if preview.unhandled and not force:
+            raise ValueError(
+                f"consumer {name!r} may never have handled {preview.unhandled:,} of these events, and would run their "
+                f"effects now. Move it to {_start(row)} or later. If you want those effects to run, use force."
+            )
+        may_pass_events = target is None or target > row.cursor
+        if not force and may_pass_events:
+            _check_outcomes_known(reader, name, row, target or sys.maxsize)
+        if not force and target is None:
+            cursor_actions.check_deletable(reader, name)
+        if not force and preview.resends:
+            raise ValueError(
+                f"consumer {name!r} has yet to resend {preview.resends:,} of these events, which would then never be "
+                "sent. Let it run first. If you no longer want them sent, use force."
+            )
+        done = replace(action, position=target, previous=row.cursor)
+        if target is None:
+            return cursor_actions.deletion(reader, name, done)
+        streams.check_not_compacted(reader, row.stream, target)
+        start = target if target > row.cursor and preview.events else min(target, _start(row))
+        moved = replace(moved_row(row, target, action.at), start=start)
+        if target < row.cursor:  # The deferred events' rows do not show which of the earlier ones have to run again.
+            moved = replace(moved, read_through=None, waiting=None)
+        return done, moved
+
+    if not dry_run:
+        yield from _commit(name, choose, restored_at)
+        yield from deferred.delete_void_rows(name)
+    return result
+
+
+def _delete_corrupt(name: str, action: ActionRow, restored_at: int | None) -> Steps[Move]:
+    """Delete a cursor whose position is unknown. Only its parked events can be counted."""
+
+    def choose(reader: storage.Reader) -> cursor_actions.Change:
+        # `save_cursor` may have repaired the row since our first read, and its consumer could be running again.
+        if not cursors.is_corrupt(reader, name):
+            raise ValueError(f"cursor {name!r} has changed, and is no longer corrupt. Preview the deletion again.")
+        return cursor_actions.deletion(reader, name, action)
+
+    index = yield from Read(partial(cursor_actions.read_index, name=name, indexes={}), is_long=True)
+    yield from _commit(name, choose, restored_at)
+    # If the damage is in the row's key, the row is still there. This read then raises, so we don't report a success.
+    yield from Read(partial(cursors.read_row, name=name))
+    yield from deferred.delete_void_rows(name)
+    parked = len(index.parked)
+    summary = CursorMove(previous=0, cursor=None, events=parked, unhandled=0, oldest_at=None, parked=parked)
+    return Move(summary, oldest_at_ns=None)
+
+
+def _preview(name: str, row: CursorRow, to: object, store: storage.Store) -> Move:
+    if isinstance(to, str):
+        check_choice(to, "to", "end")
+    target = store.head() if to in (None, "end") else check_int(to, "to")
+    if to is not None:
+        _check_movable(name, row)
+        streams.check_cursor(store, row.stream, target)
+    elif ownership.is_running(store, row):
+        raise ValueError(f"consumer {name!r} is running. Remove it from the code before you delete its cursor.")
+    past = cursor_actions.read_actions(store, name)
+    passed = cursor_actions.read_passed(store, past)
+    after, through = sorted((target, row.cursor))
+    count = dismissed = len(cursor_actions.read_parked(store, past)) if to is None else 0
+    unhandled, oldest_at_ns = 0, None
+    for event in chain.from_iterable(reading.Scan(store, row.stream, after, through=through).remaining(through)):
+        has_settled = target > row.cursor and deferred.has_passed(store, name, row, event.position)
+        if event.position not in passed and not has_settled:
+            count += 1
+            unhandled += event.position <= _start(row)
+            oldest_at_ns = min(event.at_ns, oldest_at_ns or event.at_ns)
+    summary = CursorMove(
+        previous=row.cursor,
+        cursor=None if to is None else target,
+        events=count,
+        unhandled=unhandled,
+        oldest_at=None if oldest_at_ns is None else to_datetime(oldest_at_ns),
+        parked=dismissed,
+        resends=len(_unread_resends(store, name, row, target) - passed.keys()),
+    )
+    return Move(summary, oldest_at_ns)
+
+
+def _unread_resends(reader: storage.Reader, name: str, row: CursorRow, through: int) -> set[int]:
+    """Return the events up to a position that will be resent after a resolution only because they are unread.
+
+    The resend of a passed event is stored as an action instead, and a move keeps that.
+    """
+    if through <= row.cursor:
+        return set()
+    failed = (state.record for state in storage.checked(ledger.scan_phases(reader, FAILED)))
+    resolved = (each for each in failed if each.via is VIA_RESOLVE)
+    positions = {each.event_position for each in resolved if each.consumer == name and each.event_position <= through}
+    return deferred.unpassed(reader, name, row, positions)
+
+
+def _commit(
+    name: str, choose: Callable[[storage.Reader], cursor_actions.Change], restored_at: int | None
+) -> Steps[None]:
+    if not (yield from cursor_actions.commit(name, choose, restored_at, {})):
+        raise ValueError(f"cursor {name!r} was not changed, because a failover has lost commits. See `journal status`.")
+
+
+def moved_row(row: CursorRow, position: int, at: int) -> CursorRow:
+    """Return the row of a moved cursor.
+
+    Keep the owner, which may still be running an effect. If we cleared it, a standby could claim the cursor at once,
+    and start later events before that effect has ended.
+    """
+    return replace(row, cursor=position, at=at, active_at=at, failure=None, is_resting=False)
+
+
+def _start(row: CursorRow) -> int:
+    return row.cursor if row.start is None else row.start
+
+
+def require_cursor(reader: storage.Reader, name: str) -> CursorRow:
+    """Read a cursor that an operator has named. Raise `ValueError` if there is none."""
+    row = cursors.read_row(reader, name)
+    if row is None:
+        raise ValueError(f"no consumer has the name {name!r}. List the consumers with `journal status`.")
+    return row
+
+
+def _check_movable(name: str, row: CursorRow) -> None:
+    if row.kind in cursors.READ_MODEL_KINDS:
+        raise ValueError(
+            f"consumer {name!r} is a read model, which continues from its own checkpoint. "
+            "Change its function to handle or ignore the event, or rebuild the read model."
+        )
+
+
+def _unread_event(row: CursorRow, position: int, reader: storage.Reader) -> Committed | None:
+    """Return the event at a position, if the cursor has yet to read it."""
+    if not row.cursor < position <= reader.head():
+        return None
+    return reading.Scan(reader, row.stream, position - 1, through=position).first()
+
+
+def read_failure(reader: storage.Reader, name: str, row: CursorRow, position: int) -> ConsumerFailure | None:
+    """Return an event's failure, with its position. Otherwise return any that the cursor has for its next event."""
+    if failed := deferred.read_failure(reader, name, row, position):
+        return replace(failed.failure, position=position)
+    return row.failure if row.failure and row.failure.position in (0, position) else None
+
+
+def _outdated_failure(name: str, row: CursorRow, position: int, store: storage.Store) -> ConsumerFailure | None:
+    """Return the result of `read_failure` if a process has got past it, but has died before it could save that."""
+    failure = read_failure(store, name, row, position)
+    success = read_success(store, failure)
+    return failure if success and not ownership.live_owner(store, success.owner) else None
+
+
+def read_success(reader: storage.Reader, failure: ConsumerFailure | None) -> StoredEffectEvent | None:
+    """Return the outcome with which a retry has got past the effect that stopped the consumer, if there is one."""
+    if failure is None or failure.key is None or failure.reason in ("conflict", "corrupt"):
+        return None
+    state = ledger.read_effect(reader, failure.key)
+    return state.record if state and state.record.phase is ACCEPTED and state.record.via is not VIA_RESOLVE else None
+
+
+def _check_outcomes_known(reader: storage.Reader, name: str, row: CursorRow, through: int) -> None:
+    """Raise if the cursor would pass an unfinished effect that may have happened."""
+    unfinished = chain(storage.scan_all(reader, tables.OPEN), storage.scan_all(reader, tables.UNRESOLVED))
+    for state in storage.checked(unfinished):
+        if cursor_actions.needs_force(name, row, through, state.record):
+            problem = "it may have happened. Check the provider and resolve it. If that has to wait, use force"
+            raise EffectConflictError(decode_key(state.record.key), problem, ledger.record_of(state))

@@ -1,0 +1,284 @@
+"""Dismissing the waiting events of one stream, and resending the dismissed ones.
+
+Both store an ordinary action for each event, in several commits, while the consumer may be running. We dismiss from the
+last event to the first, because the first one's failure is what blocks the others. If it went first, the consumer would
+run them before our next commit. We resend from the first to the last, because the consumer may run each event as soon
+as it is queued. After an interruption, repeat the call to finish the work.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable
+from functools import partial
+from itertools import chain, takewhile
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from journal._base import storage
+from journal._base.codec.keys import decode_key
+from journal._base.format.records import ACCEPTED, FAILED, ActionRow, CursorRow, StoredEffectEvent
+from journal._base.format.tables import OPEN, UNRESOLVED
+from journal._base.primitives.requests import Context, Read, Steps
+from journal._engine.consumers.loop import sleep
+from journal._engine.consumers.progress import deferred, delays
+from journal._engine.consumers.progress.deferred import ROWS_PER_COMMIT
+from journal._engine.consumers.repairs import cursor_actions, resolutions
+from journal._engine.effects import ledger
+from journal._engine.effects.after_restore import logged_effects
+from journal._engine.log import cursors, reading
+from journal._ops.actions import resolution
+from journal._ops.actions.consumers import moved_row, read_failure, read_success, require_cursor
+from journal._ops.reports.labels import stored_name
+from journal.errors import NotPerformed
+from journal.values.admin import StreamChange
+
+_UNSETTLED_TABLES: Final = (OPEN, UNRESOLVED)
+
+
+class StreamRepair(msgspec.Struct, frozen=True, kw_only=True):
+    """One call of `Admin.dismiss_stream` or `Admin.resend_stream`. `action` is the template for each event's action."""
+
+    ctx: Context
+    name: str
+    stream: str
+    action: ActionRow
+    through: int
+    force: bool
+    out_of_order: bool
+    dry_run: bool
+    restored_at: int
+
+    def dismiss(self) -> Steps[StreamChange]:
+        """Dismiss the stream's waiting events."""
+        events, blocked_at = yield from Read(self._read_waiting, is_long=True)
+        effects = yield from Read(partial(self._read_effects, _UNSETTLED_TABLES), is_long=True)
+        doubts = _in_doubt(effects) & events.keys()
+        # Dismiss all events or none. An event that we left out would still run, and may need the later ones: an order
+        # would ship without its cancellation, for example.
+        chosen = sorted(events) if self.force or not doubts else []
+        changed = len(chosen)
+        if not self.dry_run:
+            changed = 0
+            for start in reversed(range(0, len(chosen), ROWS_PER_COMMIT)):
+                batch = {position: events[position] for position in chosen[start : start + ROWS_PER_COMMIT]}
+                changed += yield from self._commit(partial(self._choose_dismissals, batch, blocked_at))
+        types = yield from self._preview_types(events)
+        return StreamChange(changed, len(doubts), len(events) - changed, self.through, types=types)
+
+    def resend(self) -> Steps[StreamChange]:
+        """Queue the stream's dismissed events."""
+        tables = (*_UNSETTLED_TABLES, ledger.phase_prefix(FAILED))
+        effects = yield from Read(partial(self._read_effects, tables), is_long=True)
+        failures = {
+            position: state
+            for position, states in effects.items()
+            for state in states
+            if ledger.is_unhandled(state.record)
+        }
+        events = yield from Read(partial(self._read_dismissed, failures), is_long=True)
+        doubts = _in_doubt(effects) | (yield from Read(partial(_succeeded_in_logs, failures), is_long=True))
+        # The later events must not overtake one that is left out.
+        chosen = list(takewhile(lambda position: self.force or position not in doubts, sorted(events)))
+        handled_later = yield from Read(partial(self._count_handled_later, events, failures), is_long=True)
+        if handled_later and not self.out_of_order:  # One of them may be a cancellation.
+            chosen = []
+        if not self.dry_run:
+            for batch in _split_at(chosen, failures):
+                if failure := failures.get(batch[0]):
+                    yield from self._withdraw(failure)
+                # Take the time after `_withdraw`, which parks the event. After a restore, only their times show the
+                # order of the two actions, and with an earlier time the event would appear to have been parked after
+                # its retry.
+                yield from self._commit(partial(self._choose_retries, batch, self.ctx.now()))
+        types = yield from self._preview_types(events)
+        left = len(events) - len(chosen)
+        return StreamChange(len(chosen), len(doubts & events), left, self.through, handled_later, types)
+
+    def _preview_types(self, positions: Iterable[int]) -> Steps[dict[str, int]]:
+        """Return `StreamChange.types` for some events."""
+
+        def count(reader: storage.Reader) -> dict[str, int]:
+            events = resolutions.readable_events(reader, self.stream, sorted(positions))
+            return dict(Counter(stored_name(event.payload) or "" for _, event in events))
+
+        if not self.dry_run:
+            return {}
+        return (yield from Read(count, is_long=True))
+
+    def _read_row(self, reader: storage.Reader) -> CursorRow:
+        row = require_cursor(reader, self.name)
+        if row.kind not in cursors.EFFECT_KINDS or row.stream not in (None, self.stream):
+            raise ValueError(
+                f"cursor {self.name!r} runs no effects for stream {self.stream!r}. "
+                "Pass the name of a consumer or of a call of recover() that reads it."
+            )
+        return row
+
+    def _read_index(self, reader: storage.Reader) -> cursor_actions.ActionIndex:
+        return cursor_actions.read_index(reader, self.name, self.ctx.action_indexes)
+
+    def _read_effects(self, tables: tuple[bytes, ...], reader: storage.Reader) -> dict[int, list[ledger.State]]:
+        """Return the consumer's effects in some tables, by the position of their event."""
+        found = defaultdict(list)
+        for state in storage.checked(chain.from_iterable(storage.scan_all(reader, table) for table in tables)):
+            if state.record.consumer in (self.name, ""):  # The program may since have given `recover` a name.
+                found[state.record.event_position].append(state)
+        return found
+
+    def _read_waiting(self, reader: storage.Reader) -> tuple[dict[int, str], int]:
+        """Return the ID of each waiting or parked event by position, and the failed event that blocks them, or 0."""
+        row, index = self._read_row(reader), self._read_index(reader)
+        pages = reading.Scan(reader, self.stream, row.cursor, through=self.through).remaining(self.through)
+        later = {event.position: event.op_id for page in pages for event in page if event.position not in index.passed}
+        unpassed = deferred.unpassed(reader, self.name, row, later)
+        events = self._of_stream(cursor_actions.read_lasts(reader, self.name, index.parked, index))
+        events |= {position: later[position] for position in unpassed}
+        failed = (position for position, _ in deferred.read_failures(reader, self.name, row) if position in events)
+        blocked_at = next(failed, 0)
+        if not blocked_at and row.failure and (event := delays.read_failed_event(reader, row)):
+            blocked_at = event.position
+        # With `ordered_by`, some events of a stream can overtake a failure. The consumer may then have started events
+        # that its saved row still shows as unread. Leave those out, or we could dismiss an event that has run.
+        last_passed = max(later.keys() - unpassed, default=0)
+        if blocked_at > last_passed:
+            return events, blocked_at
+        unread = {position for position in unpassed if position > row.last_read}
+        return {position: op_id for position, op_id in events.items() if position not in unread}, blocked_at
+
+    def _read_dismissed(self, failures: dict[int, ledger.State], reader: storage.Reader) -> set[int]:
+        self._read_row(reader)
+        index = self._read_index(reader)
+        lasts = cursor_actions.read_lasts(reader, self.name, index.passed - index.queued, index)
+        failed = {position for position, state in failures.items() if state.record.consumer}
+        own = {position for position in failed - index.passed if position <= self.through}
+        return {*self._of_stream(lasts), *dict(resolutions.readable_events(reader, self.stream, sorted(own)))}
+
+    def _count_handled_later(self, events: set[int], failures: dict[int, ledger.State], reader: storage.Reader) -> int:
+        """Count the stream's events after the first of `events` that the consumer has handled, fully or in part.
+
+        This ignores `through`, because a cancellation can arrive and run while the operator reads the preview.
+        """
+        if not events:
+            return 0
+        first = min(events)
+        following = reading.Scan(reader, self.stream, first).first()
+        if following is None:
+            return 0
+
+        # The consumer may have run a later event without saving its cursor yet, or have failed halfway through it. Look
+        # at the effects too, or we could resend an order after its cancellation has run.
+        in_doubt = _in_doubt(self._read_effects(_UNSETTLED_TABLES, reader))
+        # Read the successes last. Otherwise the consumer could finish an effect between the two reads, and it would be
+        # in neither set.
+        succeeded = self._read_succeeded(reader, following.position)
+        pages = reading.Scan(reader, self.stream, first).remaining(sys.maxsize)
+        later = {event.position for page in pages for event in page}
+        waiting = deferred.unpassed(reader, self.name, self._read_row(reader), later)
+        finished = later.difference(waiting, failures, self._read_index(reader).passed)
+        begun = later & (succeeded | (in_doubt - events))  # `force` decides about the doubts of `events`.
+        return len(finished | begun)
+
+    def _read_succeeded(self, reader: storage.Reader, after: int) -> set[int]:
+        """Return the events of any stream for which the consumer has recorded a success after a position."""
+        positions: set[int] = set()
+        head = reader.head()
+        while after < head and (page := reader.read_log(after, storage.PAGE_RECORDS)):
+            entries = (row.record for row in page if isinstance(row.record, StoredEffectEvent))
+            own = (entry for entry in entries if entry.consumer in (self.name, ""))
+            positions.update(entry.event_position for entry in own if entry.phase is ACCEPTED)
+            after = page[-1].position
+        return positions
+
+    def _of_stream(self, lasts: dict[int, ActionRow]) -> dict[int, str]:
+        """Return the IDs of the parked or dismissed events that belong to this stream, up to `through`."""
+        return {
+            position: last.op_id or ""
+            for position, last in lasts.items()
+            if last.stream == self.stream and position <= self.through
+        }
+
+    def _choose_dismissals(
+        self, batch: dict[int, str], blocked_at: int, reader: storage.Reader
+    ) -> cursor_actions.Change | None:
+        """Dismiss the events of a batch that are still waiting."""
+        row = self._read_row(reader)
+        failure = read_failure(reader, self.name, row, blocked_at)
+        is_its_failure = failure is not None and (failure.position > 0 or row.cursor < blocked_at)
+        is_blocked = failure is not None and is_its_failure and not read_success(reader, failure)
+        # The blocking event's retry may have succeeded since we listed the events. The consumer then runs the others
+        # before it saves its cursor, and we would record events as dismissed although they have run.
+        if 0 < blocked_at <= max(batch) and not is_blocked:
+            return None
+        index = cursor_actions.read_index(reader, self.name, self.ctx.action_indexes.copy())
+        waiting = (deferred.unpassed(reader, self.name, row, batch) - index.passed) | (batch.keys() & index.parked)
+        effects = self._read_effects(_UNSETTLED_TABLES, reader)
+        # The consumer may have started an attempt since `dismiss` checked for effects in doubt. Check again inside the
+        # transaction, or we would dismiss an event whose effect may be happening right now.
+        if not self.force and waiting & _in_doubt(effects):
+            return None
+        if failure and not failure.position and blocked_at in waiting:  # It is the cursor's next event.
+            row = moved_row(row, blocked_at, self.action.at)
+        keys = {position: states[0].record.key for position, states in effects.items()}
+        actions = [self._action_on(position, batch[position], keys.get(position)) for position in sorted(waiting)]
+        return (*actions, row) if actions else None
+
+    def _choose_retries(self, batch: list[int], now: int, reader: storage.Reader) -> cursor_actions.Change | None:
+        """Queue the events of a batch that are still dismissed. The consumer reaches unread ones by itself."""
+        index = cursor_actions.read_index(reader, self.name, self.ctx.action_indexes.copy())
+        lasts = cursor_actions.read_lasts(reader, self.name, set(batch) - index.queued, index)
+        actions = [replace(self._action_on(position, last.op_id, last.key), at=now) for position, last in lasts.items()]
+        return (*actions, self._read_row(reader)) if actions else None
+
+    def _action_on(self, position: int, op_id: str | None, key: bytes | None) -> ActionRow:
+        return replace(self.action, position=position, stream=self.stream, op_id=op_id, key=key)
+
+    def _withdraw(self, failure: ledger.State) -> Steps[None]:
+        """Let a permanently failed effect run again."""
+        key, actor = decode_key(failure.record.key), self.action.actor
+        outcome, reason = NotPerformed("resent with its stream"), f"{self.action.reason} (by {actor})"
+        return resolution.resolve(self.ctx, key, outcome, failure.position, reason, actor=actor)
+
+    def _commit(self, choose: Callable[[storage.Reader], cursor_actions.Change | None]) -> Steps[int]:
+        began_at = self.ctx.monotonic()
+        yield from Read(self._read_index, is_long=True)  # This only saves reads in the decision.
+        count = yield from cursor_actions.commit(self.name, choose, self.restored_at, self.ctx.action_indexes)
+        if self.ctx.store.restored_at != self.restored_at:
+            raise ValueError(f"a failover has lost commits while stream {self.stream!r} was changed. Repeat the call.")
+        # Each commit trips the consumer's fence, and it can't start any effect until it has read the new actions. Give
+        # it time to do so, or back-to-back commits would starve its healthy streams.
+        if count == ROWS_PER_COMMIT:
+            yield from sleep(self.ctx.monotonic() - began_at, Read(reading.head))
+        return count
+
+
+def _succeeded_in_logs(failures: dict[int, ledger.State], store: storage.Store) -> set[int]:
+    """Return the events whose permanent failure was followed by a success that a restore has lost."""
+    keys = {position: decode_key(state.record.key) for position, state in failures.items()}
+    return {position for position, key in keys.items() if logged_effects.has_lost_success(store, key)}
+
+
+def _in_doubt(effects: dict[int, list[ledger.State]]) -> set[int]:
+    """Return the events that have an effect that may have happened."""
+    return {
+        position
+        for position, states in effects.items()
+        if any(ledger.may_have_happened(each.record) for each in states)
+    }
+
+
+def _split_at(positions: list[int], failures: dict[int, ledger.State]) -> list[list[int]]:
+    """Split events into commits, starting a new one at each permanent failure.
+
+    The consumer may run such an event as soon as its failure is withdrawn. The earlier events must be queued by then,
+    or it would overtake them.
+    """
+    batches: list[list[int]] = []
+    for position in positions:
+        if not batches or position in failures or len(batches[-1]) == ROWS_PER_COMMIT:
+            batches.append([])
+        batches[-1].append(position)
+    return batches

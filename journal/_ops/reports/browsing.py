@@ -1,0 +1,192 @@
+"""Pages of streams and of their events, for operators. Only the searches read every stream or effect."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections.abc import Iterator
+from datetime import datetime
+from itertools import chain, islice
+from operator import attrgetter
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from journal._base import storage
+from journal._base.codec.keys import encode_key
+from journal._base.format import tables
+from journal._base.format.records import OperationRecord, StoredEffectEvent
+from journal._base.storage import Reader, Row
+from journal._engine.commands.timers import find_timer_events
+from journal._engine.effects.ledger import State, idempotency_key, read_state, record_of
+from journal._engine.effects.reading import checked_record, effect_pages, read_late_events, state_pages
+from journal._engine.log.streams import Epoch, read_epoch, read_epochs, sequence_of
+from journal._ops.reports.commands import EventCommand, commands_of
+from journal._ops.reports.event_effects import find_effect_keys, payload_bytes
+from journal.errors import CorruptRecordError, EffectPrunedError
+from journal.values import EffectRecord
+
+_PAGE_EVENTS: Final = 20
+"""Each event takes six reads, which are round trips on a remote store."""
+_EFFECTS_MAX: Final = 10
+"""The effects shown for one event in a list. An event may have any number of them."""
+SINGLE_EVENT_EFFECTS_MAX: Final = 200
+"""The effects shown for an event that has the page to itself."""
+
+
+class BrowsedEvent(msgspec.Struct, frozen=True):
+    """An event with its commands and first effects. `record` is `None` if it was erased, or has a `problem`.
+
+    `may_miss_effects` means that the journal was too large to search all of it for effects with business keys.
+    """
+
+    position: int
+    problem: str | None = None
+    record: OperationRecord | None = None
+    effects: list[EffectRecord] = []
+    has_more_effects: bool = False
+    may_miss_effects: bool = False
+    commands: list[EventCommand] = []
+    is_from_timer: bool = False
+
+    @property
+    def work(self) -> list[EffectRecord | EventCommand]:
+        """The effects and the commands, in the order in which they started."""
+        return sorted([*self.effects, *self.commands], key=_start_of)
+
+
+def streams(reader: Reader, prefix: str, after: str, limit: int) -> Iterator[tuple[str, Epoch, int]]:
+    """Yield the name, epoch and last sequence of each stream after a name, reading `limit` at a time."""
+    start = tables.STREAMS + max(prefix, after + "\x00").encode()
+    rows = storage.scan_valid(reader, start, storage.prefix_end(tables.STREAMS + prefix.encode()), limit)
+    while sequences := {row.key[1:].decode(): sequence_of(row) for row in islice(rows, limit)}:
+        epochs = read_epochs(reader, sequences)
+        yield from ((name, epoch, sequences[name]) for name, epoch in epochs.items())
+
+
+def event_page(
+    reader: Reader, stream: str, through: int, *, is_exhaustive: bool = False
+) -> tuple[list[BrowsedEvent], int | None]:
+    """Return a stream's last events through a position, newest first, and `through` for the next page, if any."""
+    rows: list[Row] = []
+    free_bytes = storage.PAGE_BYTES_MAX
+    position = reader.last_operation(stream, through)
+    while position and len(rows) < _PAGE_EVENTS and free_bytes > 0:
+        rows += reader.read_records([position])
+        free_bytes -= payload_bytes(rows[-1])
+        position = reader.last_operation(stream, position - 1)
+    hidden = read_epoch(reader, stream).hidden_through
+    return _events(
+        reader, rows, hidden, _EFFECTS_MAX, is_exhaustive=is_exhaustive
+    ), position if position > hidden else None
+
+
+def find_event(
+    reader: Reader, stream: str, op_id: str, effects_max: int = _EFFECTS_MAX, *, is_exhaustive: bool = False
+) -> list[BrowsedEvent]:
+    """Return a list that has the event with an ID, or is empty."""
+    found = reader.get([tables.identity_key(stream, read_epoch(reader, stream).number, op_id)])
+    hidden = read_epoch(reader, stream).hidden_through
+    return _events(reader, [row for row in found if row], hidden, effects_max, is_exhaustive=is_exhaustive)
+
+
+def events_with_id(reader: Reader, op_id: str, streams_max: int | None = None) -> Iterator[tuple[str, int]]:
+    """Yield the stream and position of each event with an ID. Each page of streams takes three reads."""
+    rows = islice(storage.checked(storage.scan_all(reader, tables.STREAMS)), streams_max)
+    while names := [row.key[1:].decode() for row in islice(rows, storage.PAGE_RECORDS)]:
+        keys = [tables.identity_key(name, epoch.number, op_id) for name, epoch in read_epochs(reader, names).items()]
+        found = zip(names, reader.get(keys), strict=True)
+        yield from ((name, row.position) for name, row in found if row)
+
+
+def timer_positions(reader: Reader, rows: list[Row]) -> set[int]:
+    """Return the positions of those of some rows that are the events of timers. This takes one read at most."""
+    events = {row.position: row.record for row in rows if isinstance(row.record, OperationRecord)}
+    identities = {position: (each.stream, each.epoch, each.op_id) for position, each in events.items()}
+    return find_timer_events(reader, identities)
+
+
+def authors(reader: Reader, positions: list[int]) -> dict[int, tuple[str | None, bool]]:
+    """Return the actor of the event at each position, and whether a timer has appended it."""
+    actors: dict[int, str | None] = dict.fromkeys(positions)
+    identities = {}
+    for position in positions:  # One at a time, because an event can be as large as 16 MiB.
+        for row in reader.read_records([position]):
+            if isinstance(event := row.record, OperationRecord):
+                actors[position] = event.actor
+                identities[position] = (event.stream, event.epoch, event.op_id)
+    from_timers = find_timer_events(reader, identities)
+    return {position: (actor, position in from_timers) for position, actor in actors.items()}
+
+
+def search_references(store: storage.Store, text: str) -> Iterator[tuple[list[State], list[EffectRecord]]]:
+    """Yield each page of effects, and those in it that have `text` as their idempotency key or as words of a result.
+
+    No index has either. Case is ignored, because a bank's statement may change it.
+
+    Raises:
+        CorruptRecordError: An effect cannot be read, so it may be the one that is sought.
+    """
+    sent_key = text.lower().replace("-", "")  # Some providers show it as a UUID.
+    quoted = msgspec.json.encode(text).decode()[1:-1].casefold()
+    # Results are searched as JSON, in which a line break ends with a letter.
+    words = re.compile(rf"(?:(?<![\w-])|(?<=\\[nrt])){re.escape(quoted)}(?![\w-])")
+
+    def is_in_result(entry: StoredEffectEvent) -> bool:
+        result = (entry.proof or b"").decode(errors="replace").casefold()
+        return quoted in result and words.search(result) is not None  # The first test is much faster.
+
+    # An effect that has happened twice has a second result.
+    repeated = {row.record.key for row in read_late_events(store) if is_in_result(row.record)}
+
+    def is_match(entry: StoredEffectEvent) -> bool:
+        return entry.key in repeated or is_in_result(entry) or idempotency_key(store.journal_id, entry.key) == sent_key
+
+    for page in state_pages(store):
+        records = (checked_record(row) for row in page if row.problem is not None or is_match(row.record))
+        yield page, list(filter(None, records))
+
+
+def _start_of(item: EffectRecord | EventCommand) -> tuple[datetime, int]:
+    return item.at if isinstance(item, EventCommand) else item.first_at, item.position
+
+
+def _events(
+    reader: Reader, rows: list[Row], hidden: int, effects_max: int, *, is_exhaustive: bool
+) -> list[BrowsedEvent]:
+    shown = [row for row in rows if row.position > hidden]
+    keys, complete_from = find_effect_keys(reader, shown, is_exhaustive=is_exhaustive)
+    from_timers = timer_positions(reader, shown)
+    events = []
+    for row in shown:
+        event = _event(reader, row, keys[row.position], effects_max, may_miss_effects=row.position < complete_from)
+        events.append(replace(event, is_from_timer=row.position in from_timers))
+    return events
+
+
+def _event(reader: Reader, row: Row, keys: list[bytes], effects_max: int, *, may_miss_effects: bool) -> BrowsedEvent:
+    record = row.record
+    if not isinstance(record, OperationRecord) or not record.payload:
+        return BrowsedEvent(row.position, row.problem)
+    identity = (record.stream, record.epoch, record.op_id)
+    pages = effect_pages(reader, None, identity, None, storage.PAGE_RECORDS)
+    effects = list(chain(*pages))
+    known = {encode_key(each.key) for each in effects}
+    other_keys = [key for key in keys if key not in known]
+    for key in other_keys[: effects_max + 1]:
+        # An effect that is corrupt or pruned must not hide the rest of the stream.
+        with contextlib.suppress(CorruptRecordError, EffectPrunedError):
+            state = read_state(reader, key)
+            if state and (effect := record_of(state)):
+                effects.append(effect)
+    effects.sort(key=attrgetter("first_at", "position"))
+    return BrowsedEvent(
+        position=row.position,
+        problem=None,
+        record=record,
+        effects=effects[:effects_max],
+        has_more_effects=len(effects) > effects_max,
+        may_miss_effects=may_miss_effects,
+        commands=commands_of(reader, identity),
+    )

@@ -1,0 +1,359 @@
+"""The details of effects, and the effects that need an operator."""
+
+from __future__ import annotations
+
+import contextlib
+from functools import cache, partial
+from itertools import islice
+from typing import Any, Final, NamedTuple
+
+from msgspec.structs import replace
+
+from journal._base.codec.keys import decode_key, encode_key, encode_prefix, has_prefix
+from journal._base.codec.payloads import decode_json
+from journal._base.codec.text import format_key
+from journal._base.format.records import (
+    ACCEPTED,
+    COMMAND_KEY_PART,
+    ERASED,
+    FAILED,
+    IDEMPOTENT,
+    INTENT,
+    UNCERTAIN,
+    UNWANTED,
+    VIA_RESOLVE,
+    OperationRecord,
+    RestoredRow,
+    StoredEffectEvent,
+)
+from journal._base.format.tables import EFFECTS, OPEN, UNRESOLVED, shorten
+from journal._base.primitives.rows import get_all
+from journal._base.primitives.validation import check_bool, check_limit
+from journal._base.storage import Reader, Row, Store, checked
+from journal._base.support.times import to_datetime
+from journal._engine.commands.execution import read_event_rows
+from journal._engine.consumers.progress import deferred
+from journal._engine.consumers.progress.ownership import live_owner
+from journal._engine.consumers.repairs.cursor_actions import Indexes, holds_event, read_index
+from journal._engine.consumers.repairs.resolutions import is_event_wanted
+from journal._engine.effects.duplicates import read_duplicates
+from journal._engine.effects.ledger import (
+    NOT_STARTED,
+    ended_at,
+    has_succeeded,
+    idempotency_key,
+    is_continued,
+    is_failed_compensation,
+    is_found,
+    is_found_after_failure,
+    is_in_grace,
+    is_logged_success,
+    is_open,
+    is_permanent,
+    is_unconfirmed_failure,
+    may_have_happened,
+    read_state,
+    record_of,
+)
+from journal._engine.effects.reading import read_current_events
+from journal._engine.log.cursors import read_row
+from journal._ops.reports import permanent_failures
+from journal._ops.reports.browsing import events_with_id, timer_positions
+from journal._ops.reports.causes import cause_of, effect_group, silent_owner
+from journal._ops.reports.cursors import cursor_statuses
+from journal._ops.reports.key_names import names_in
+from journal._ops.reports.log_entries import log_entry
+from journal._ops.reports.runs import recently_unwanted
+from journal._ops.reports.waiting import failures_max, unsettled_effects
+from journal._ops.retention.dependents import has_row_in
+from journal._ops.retention.history import event_position_in_key, linked_outcomes, read_outcomes
+from journal.errors import CorruptRecordError
+from journal.values import LogEntry
+from journal.values.admin import Duplicate, EffectDetail
+
+_LOOKUP_NANOSECONDS_MAX: Final = 3_600 * 10**9
+"""How long after an attempt its consumer may take to find out the outcome, before an operator is asked to."""
+_REASONS_WITHOUT_LOOKUP: Final = ("orphaned", "conflict")
+"""A consumer that has stopped at an effect for one of these reasons returns to the event, but can't call the effect."""
+
+_Awaited = dict[bytes, str | None]
+"""The keys of the effects to which a consumer will return, each with the reason why it has stopped there, if it has."""
+
+
+class UncertainEffects(NamedTuple):
+    """The effects that `Status.uncertain` counts, sorted by key.
+
+    Attributes:
+        urgent: Those that need an operator.
+        continued: Those that are only a warning. They can pile up, and must not crowd the others out of a list.
+    """
+
+    urgent: list[Row[StoredEffectEvent]]
+    continued: list[Row[StoredEffectEvent]]
+
+
+def uncertain_effects(store: Store, now: int, indexes: Indexes, *, is_complete: bool = False) -> UncertainEffects:
+    """Return the effects to check with their providers. During an outage, `is_complete` reads far more."""
+    unsettled = unsettled_effects(store, None if is_complete else failures_max(store))
+    states = sorted(needing_attention(store, now, indexes, unsettled), key=lambda state: state.record.key)
+    return UncertainEffects(
+        urgent=[state for state in states if not is_continued(state.record)],
+        continued=[state for state in states if is_continued(state.record)],
+    )
+
+
+def attention(
+    store: Store,
+    now: int,
+    indexes: Indexes,
+    *,
+    prefix: Any = None,
+    group: str | None = None,
+    failed: bool = False,
+    after: Any = None,
+    limit: Any,
+) -> list[EffectDetail]:
+    """Return the effects that need an operator. See `Admin.attention`."""
+    limit = check_limit(limit)
+    start, last = b"" if prefix is None else encode_prefix(prefix), b"" if after is None else encode_key(after)
+    check_bool(failed, "failed")
+    if failed:
+        # Unwanted effects are finished work, so they are only listed for an operator who asks for their group.
+        states = permanent_failures.repeatable(store, indexes, with_unwanted=group is not None)
+    else:
+        states = needing_attention(store, now, indexes, unsettled_effects(store, None))
+    states.sort(key=lambda state: state.record.key)
+    found = (
+        effect_detail(store, row, indexes)
+        for row in states
+        if row.record.key > last and has_prefix(row.record.key, start)
+    )
+    return list(islice((effect for effect in found if group in (None, effect.group)), limit))
+
+
+def failures_at(store: Store, indexes: Indexes, positions: set[int]) -> list[EffectDetail]:
+    """Return the effects at some positions that `attention` lists with `failed`, in any group."""
+    states = permanent_failures.repeatable(store, indexes, with_unwanted=True)
+    return [effect_detail(store, state, indexes) for state in states if state.position in positions]
+
+
+def unwanted_groups(store: Store, names: list[str]) -> dict[str, list[str]]:
+    """Return the groups of the effects that can be resent, for each name in `Status.unwanted_in_a_row`."""
+    groups: dict[str, set[str]] = {name: set() for name in names}
+    for entry in recently_unwanted(store) if names else ():
+        for name in groups.keys() & names_in(decode_key(entry.key)):
+            groups[name].add(_group_id(entry, entry.error))
+    return {name: sorted(found) for name, found in groups.items()}
+
+
+def needing_attention(
+    store: Store, now: int, indexes: Indexes, unsettled: list[Row[StoredEffectEvent]]
+) -> list[Row[StoredEffectEvent]]:
+    """Return the effects that an operator has to resolve, given the `unsettled` ones."""
+    find_live = cache(partial(live_owner, store))
+    found, left = [], []
+    for state in unsettled:
+        entry = state.record
+        if entry.phase is UNCERTAIN:
+            found.append(state)
+        elif is_failed_compensation(entry):
+            with contextlib.suppress(CorruptRecordError):  # The cursor's status reports it.
+                if is_event_wanted(store, entry, indexes):
+                    found.append(state)
+        elif has_row_in(state, OPEN, UNRESOLVED) and is_open(state):
+            is_running = entry.phase is INTENT and find_live(entry.owner) is not None
+            if not is_running:
+                left.append(state)
+    cursors = cursor_statuses(store, now, indexes, unsettled) if left else []
+    awaited = _awaited_effects(store, [state.record for state in left], indexes, now)
+    # A cursor can also have stopped at an effect that another caller has attempted.
+    for cursor in cursors:
+        if cursor.key is not None:
+            awaited.setdefault(encode_key(cursor.key), cursor.reason)
+    abandoned = [each for each in left if not _will_settle(each.record, awaited, now)]
+    return found + _without_just_finished(store, abandoned)
+
+
+def _without_just_finished(store: Store, states: list[Row[StoredEffectEvent]]) -> list[Row[StoredEffectEvent]]:
+    """Leave out the effects that their consumers have finished since they were read.
+
+    We read the effects before the cursors. In between, a consumer can finish an effect and pass its event. The effect
+    would then seem to be open with nobody returning to it, which is a false alarm.
+    """
+    keys = [EFFECTS + shorten(state.record.key) for state in states if state.record.consumer]
+    closed = [row.record for row in get_all(store, keys).values() if row is not None]
+    entries = [entry for entry in closed if isinstance(entry, StoredEffectEvent)]
+    finished = {entry.key for entry in entries if entry.phase is ACCEPTED or is_permanent(entry) or is_continued(entry)}
+    return [state for state in states if state.record.key not in finished]
+
+
+def can_pass_logged(store: Store, restore: RestoredRow | None, uncertain: list[Row[StoredEffectEvent]]) -> bool:
+    """Return whether a logged success blocks an event that no confirmation with `pass_logged` has covered."""
+    if restore is None or not restore.confirmed_at:
+        return False
+    logged = [state for state in uncertain if is_logged_success(state.record)]
+    uncovered = [state for state in logged if state.record.event_position > restore.passes_logged_through]
+    return any(holds_event(store, state.record) for state in uncovered)
+
+
+def _will_settle(entry: StoredEffectEvent, awaited: _Awaited, now: int) -> bool:
+    """Return whether an open effect that isn't running may still settle without an operator."""
+    # Once an idempotent effect has given up, or its key has expired, it waits for its lookup like any other.
+    if _is_repeatable(entry) and awaited.get(entry.key) != "unresolved":
+        return entry.key in awaited
+    if is_unconfirmed_failure(entry) and is_in_grace(entry, now):  # Any caller's lookup usually makes it final.
+        return True
+    return _waits_for_lookup(entry, awaited, now)
+
+
+def _is_repeatable(entry: StoredEffectEvent) -> bool:
+    return entry.phase is FAILED and entry.guarantee is IDEMPOTENT and entry.reason != NOT_STARTED
+
+
+def _waits_for_lookup(entry: StoredEffectEvent, awaited: _Awaited, now: int) -> bool:
+    """Return whether a consumer is expected to find out what happened to an open effect that isn't running.
+
+    Time ends the wait, and not the consumer's state. One that is paused or throttled, or has very many attempts,
+    doesn't count as stuck for days.
+    """
+    if entry.key not in awaited or awaited[entry.key] in _REASONS_WITHOUT_LOOKUP or has_succeeded(entry):
+        return False
+    return not _is_overdue(entry, now)
+
+
+def _is_overdue(entry: StoredEffectEvent, now: int) -> bool:
+    return now >= ended_at(entry) + max(_LOOKUP_NANOSECONDS_MAX, entry.grace)
+
+
+def _awaited_effects(store: Store, entries: list[StoredEffectEvent], indexes: Indexes, now: int) -> _Awaited:
+    """Return those of some effects whose consumers will return to their events."""
+    awaited: _Awaited = {}
+    for name in {entry.consumer for entry in entries if entry.consumer}:
+        own = [entry for entry in entries if entry.consumer == name]
+        with contextlib.suppress(CorruptRecordError):  # The cursor's status reports it.
+            awaited |= _awaited_by(store, name, own, indexes, now)
+    return awaited
+
+
+def _awaited_by(store: Store, name: str, own: list[StoredEffectEvent], indexes: Indexes, now: int) -> _Awaited:
+    row = read_row(store, name)
+    if row is None:
+        return {}
+    index = read_index(store, name, indexes)
+    positions = {each.event_position for each in own}
+    pending = deferred.unpassed(store, name, row, positions - index.passed) | (positions & index.queued)
+    awaited: _Awaited = {}
+    for entry in (each for each in own if each.event_position in pending):
+        failure = row.failure
+        # This takes a read, and the reason doesn't matter for the many effects that are simply repeated.
+        does_reason_matter = not _is_repeatable(entry) or _is_overdue(entry, now)
+        if row.waiting is not None and does_reason_matter:
+            failed = deferred.read_failure(store, name, row, entry.event_position)
+            failure = failed.failure if failed else failure
+        awaited[entry.key] = failure.reason if failure and failure.key == entry.key else None
+    return awaited
+
+
+def effect(store: Store, key: Any, now: int, indexes: Indexes) -> EffectDetail | None:
+    """Return an effect's details, or `None` if the key is new. See `Admin.describe_effect`."""
+    state = read_state(store, encode_key(key))
+    if state is None or record_of(state) is None:
+        return None
+    detail = effect_detail(store, state, indexes)
+    entry = state.record
+    if not is_open(state) or detail.worker or _is_repeatable(entry):
+        return detail
+    awaited = _awaited_effects(store, [entry], indexes, now)
+    return replace(detail, is_waiting=_waits_for_lookup(entry, awaited, now))
+
+
+def effect_detail(store: Store, state: Row, indexes: Indexes | None = None) -> EffectDetail:
+    """Return the details of the effect whose last record is `state`."""
+    record: Any = record_of(state)
+    position = state.record.event_position
+    operation: Any = _read_operation(store, position or event_position_in_key(store, state.record.key))
+    data = operation and decode_json(operation.record.payload or b"null")
+    silent = silent_owner(store, state.record)
+    worker = silent or (live_owner(store, state.record.owner) if state.record.phase is INTENT else None)
+    cause = cause_of(store, state, is_running=worker is not None)
+    return EffectDetail(
+        record=record,
+        call=format_key(record.key),
+        may_have_happened=may_have_happened(state.record),
+        was_resent=_was_resent(store, state),
+        stream=operation and operation.record.stream,
+        op_id=operation and operation.record.op_id,
+        data=data,
+        worker=worker.process if worker else None,
+        cause=cause,
+        group=_group_id(state.record, cause),
+        idempotency_key=idempotency_key(store.journal_id, state.record.key),
+        holds_event=holds_event(store, state.record, indexes),
+        is_found=is_found(state.record),
+        is_found_after_failure=is_found_after_failure(state.record),
+        silent_owner=f"{state.record.owner:016x}" if silent else None,
+    )
+
+
+def _group_id(entry: StoredEffectEvent, cause: str | None) -> str:
+    """Return the ID of an effect's group."""
+    if entry.consumer and permanent_failures.is_unwanted(entry):
+        # All of these have the same error, but each kind of effect has its own condition.
+        return effect_group(f"{entry.consumer} {names_in(decode_key(entry.key))[0]}", UNWANTED, set())
+    if entry.consumer and is_permanent(entry):
+        # An event's ID may look like a status code, which must still set its group apart.
+        words = {part for part in decode_key(entry.key) if isinstance(part, str) and not part.isdigit()}
+        return effect_group(entry.consumer, cause or "", words)
+    name = None
+    if not is_permanent(entry) and entry.reason != "result-lost":
+        # All interrupted attempts have the same cause, but one resolution must not cover a mail and a payment.
+        # The successes in the old logs need no check at any provider, so they stay together.
+        name = f"{entry.consumer} {names_in(decode_key(entry.key))[-1]}"
+    if is_continued(entry):  # The command for effects that aren't worth checking must not cover one that blocks.
+        name = f"{name} continued"
+    return effect_group(name, cause or "", set())
+
+
+def _was_resent(reader: Reader, state: Row[StoredEffectEvent]) -> bool:
+    if state.record.phase is ACCEPTED or state.record.via is VIA_RESOLVE or is_permanent(state.record):
+        return False
+    entries = (row.record for row in read_current_events(reader, state.record.key, read_state))
+    return any(entry.via is VIA_RESOLVE and entry.phase is FAILED for entry in entries)
+
+
+def _read_operation(reader: Reader, position: int) -> Row[OperationRecord] | None:
+    """Return the event at a position, unless that is 0 or the event was deleted."""
+    rows = reader.read_log(position - 1, 1) if position else []
+    return next((row for row in checked(rows) if isinstance(row.record, OperationRecord)), None)
+
+
+def duplicates(store: Store) -> list[Duplicate]:
+    """Return the known duplicates, oldest first. See `Admin.duplicates`."""
+    pairs = sorted(read_duplicates(store), key=lambda pair: pair[0].position)
+    return [
+        Duplicate(
+            effect=effect_detail(store, state),
+            attempt=late.record.attempts,
+            at=to_datetime(late.record.at),
+            result=decode_json(late.record.proof or b"null"),
+            position=late.position,
+        )
+        for late, state in pairs
+    ]
+
+
+def timeline(reader: Reader, op_id: str) -> list[LogEntry]:
+    """Return the log entries that concern an event ID. See `Admin.timeline`."""
+    rows: list[Row] = read_outcomes(reader, "step", encode_key((COMMAND_KEY_PART, op_id)))
+    if rows and rows[0].record.value != ERASED:
+        rows += read_event_rows(reader, rows[0])
+    for stream, position in events_with_id(reader, op_id):
+        rows += checked(reader.read_log(position - 1, 1))
+        for kind, key in linked_outcomes(reader, stream).get(position, ()):
+            rows += read_outcomes(reader, kind, key)
+    from_timers = timer_positions(reader, rows)
+    entries = [log_entry(row) for _, row in sorted({row.position: row for row in rows}.items())]
+    return [
+        replace(entry, fields={**entry.fields, "via": "timer"}) if entry.position in from_timers else entry
+        for entry in entries
+    ]

@@ -1,0 +1,137 @@
+"""What a restore holds, and what an operator should do about it."""
+
+from __future__ import annotations
+
+import ast
+import re
+from itertools import islice
+from typing import Final, NamedTuple
+
+from journal._base import storage
+from journal._base.format.tables import LOST_WORK, identity_key
+from journal._base.primitives.holds import hold_key
+from journal._engine.log.streams import read_epochs
+from journal._ops.restore import lost_work
+from journal._ops.restore.lost_work import Holder
+from journal.values.admin import CursorStatus
+
+Loss = dict[str, str | int]
+"""A result of `lost_work.describe_lacking`."""
+
+CHECKED_MAX: Final = 2_000
+"""The most losses that a short list compares with the journal. Any number of them may be back already."""
+RELEASE_WARNING: Final = "Its effects and timers then run, even if something that it has lost had cancelled them."
+
+_ACTIONS_ON_EVENTS: Final = ("park", "dismiss", "retry")
+_PARK_ADVICE: Final = (
+    "Park the event again with `journal park --force`, or dismiss it again with `journal dismiss --force`. Pass its "
+    "current position, which can differ from the one in the old logs. If the event is lost as well, resubmit it "
+    "first, and `journal status` will print the commands."
+)
+_ADVICE: Final = {
+    lost_work.EVENT: "Resubmit each missing event's request through your service, oldest first, with its original ID "
+    "and content. If a consumer wrote the event, it will write it again by itself. The stream won't accept its later "
+    "requests until it has. If you have enqueued one of those too early, `journal store release` retries it.",
+    lost_work.TIMER_EVENT: "To repeat a timer event, call j.admin.fire_timer(stream, op_id, actor=..., reason=...) "
+    "in your service's code.",
+    lost_work.TIMER_COMMAND: "A timer command changed the stream's timers without appending to it. Repeat that call of "
+    "execute(), schedule() or cancel_timers() with its original key or op_id, and the same arguments. If a consumer "
+    "ran the command with Execute, it will run it again by itself.",
+    "changed": "A changed request has the ID of a lost one, but other content. Compare it with the provider's records. "
+    "If its effects must not run, park and dismiss its event before you release the stream by name.",
+    "out of order": "A request that is out of order is back, but at another place in its stream, so your service may "
+    "have decided differently this time. Check the stream, and then release it by name.",
+    lost_work.OTHER_EVENT: "'Other event' marks an event that arrived after the restore, before the hold. It may be "
+    "a lost request under a new ID, whose effects would happen twice. If so, park and dismiss it before you release "
+    "the stream by name.",
+    lost_work.OTHER_TIMER_COMMAND: "'Other timer command' marks a command that changed the stream's timers after the "
+    "restore, before the hold. Resubmitting an earlier request may undo it, so check the timers before you "
+    "release the stream by name.",
+    "park": _PARK_ADVICE,
+    "dismiss": _PARK_ADVICE,
+    "retry": "A lost retry or resend may already have run. If the old logs show that its effect succeeded, resolve the "
+    "effect as accepted. Otherwise check the provider, and repeat it with `journal retry` and the event's current "
+    "position. Don't resend the whole stream, which may have other dismissed events.",
+    "pause": "If a consumer should still be paused, run `journal pause` before you release it.",
+    "move": "Repeat a lost cursor move with `journal cursor --to`. Events that you have resubmitted have new "
+    "positions, so preview it with --dry-run.",
+    "delete": "If a consumer's cursor should still be deleted, stop the consumer and run `journal cursor --delete`.",
+    "reset": "The restore has undone a stream's reset. Check the stream, release it by name, and then reset it again "
+    "in your service's code if its old events should still go.",
+    "erasure": "The restore has brought back an erased stream. Erase it again with `journal erase --stream`.",
+    lost_work.EFFECT_ERASURE: "The restore has brought back an erased effect, which is listed under its key. Erase it "
+    "again with `journal erase --effect`.",
+    "timer cancellation": "Repeat a lost timer cancellation with `journal cancel-timer`, or the timer will fire.",
+    "outbox refusal": "An enqueued event was refused, and an operator may have discarded it. If `journal store outbox` "
+    "lists it and it must not be appended, run `journal store outbox discard` before you release its stream. "
+    "If it was appended before the confirmation, it is listed as an 'other event'. Park and dismiss it then.",
+}
+"""What to do about each kind of loss, or each state of a request that has come back differently."""
+_REFUSED_STREAM: Final = re.compile(r"""stream ('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*") is held after a restore""")
+
+
+class LackingList(NamedTuple):
+    """The oldest losses that are not back. If `is_cut` is set, there may be more."""
+
+    losses: list[Loss]
+    is_cut: bool
+
+
+def list_lacking(store: storage.Store, limit: int | None) -> LackingList:
+    """Return what the held streams and consumers still lack. With a `limit`, the work is bounded too."""
+    checked = islice(lost_work.read_all(store), None if limit is None else CHECKED_MAX)
+    lacking = lost_work.describe_lacking(store, checked)
+    losses = list(islice(lacking, limit))
+    has_unchecked = limit is not None and store.count(LOST_WORK) > CHECKED_MAX
+    return LackingList(losses, is_cut=has_unchecked or next(lacking, None) is not None)
+
+
+def complete_streams(store: storage.Store, lacking: LackingList) -> list[str]:
+    """Return the held streams that lack nothing, or none if the list of what is lacking is cut."""
+    if lacking.is_cut:
+        return []
+    held = {loss.name for loss in lost_work.read_all(store) if loss.subject == "stream"}
+    incomplete = {loss["name"] for loss in lacking.losses if loss["subject"] == "stream"}
+    return sorted(name for name in held if name not in incomplete)
+
+
+def advice_for(loss: Loss) -> str:
+    """Return what to do about a loss."""
+    return _ADVICE.get(str(loss["state"])) or _ADVICE[str(loss["kind"])]
+
+
+def describe_kind(loss: Loss) -> str:
+    """Return the kind of a loss, with the consumer if it is an action on one of that consumer's events."""
+    return f"{loss['kind']} for {loss['consumer']}" if loss["kind"] in _ACTIONS_ON_EVENTS else str(loss["kind"])
+
+
+def current_position(reader: storage.Reader, loss: Loss) -> int | None:
+    """Return the position that the event of a lost action has now, or `None` if the journal lacks that event."""
+    stream = str(loss["name"])
+    epoch = read_epochs(reader, {stream})[stream]
+    (event,) = reader.get([identity_key(stream, epoch.number, str(loss["op_id"]))])
+    return None if event is None else event.position
+
+
+def blocking_holds(reader: storage.Reader, cursor: CursorStatus) -> list[Holder]:
+    """Return the held streams, or the held consumer, for whose release a cursor's event is waiting."""
+    if cursor.reason != "restored":
+        return []
+    candidates: list[Holder] = [(cursor.name, "consumer")]
+    if cursor.stream is not None:
+        candidates.append((cursor.stream, "stream"))
+    # The event may write to another stream, which only the stored error names.
+    if refused := _REFUSED_STREAM.search(cursor.error or ""):
+        candidates.append((ast.literal_eval(refused[1]), "stream"))
+    holders = list(dict.fromkeys(candidates))
+    rows = reader.get([hold_key(*holder) for holder in holders])
+    return [holder for holder, row in zip(holders, rows, strict=True) if row is not None]
+
+
+def describe_blocking(holders: list[Holder], *, blocks_all_streams: bool) -> str:
+    """Return the advice for a cursor that waits for some releases."""
+    names = " and ".join(f"{subject} {name!r}" for name, subject in holders)
+    advice = f"This event waits for the release of {names} after the restore."
+    if blocks_all_streams:
+        advice += " The consumer has stopped here, so its later events wait too, even those of other streams."
+    return advice

@@ -1,0 +1,108 @@
+"""What people call events and effects, such as "mail for WentLive in vm-49".
+
+A label is only for reading. Two effects can have the same one, so a command or a link always needs the key.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from typing import Final
+
+import msgspec
+
+from journal._base.codec.keys import encode_key
+from journal._base.codec.names import CLASS_FIELD
+from journal._base.codec.text import format_key, truncate
+from journal._base.format.records import OperationRecord
+from journal._base.storage import Reader
+from journal._engine.effects.ledger import read_state
+from journal._ops.retention.history import event_position_in_key
+from journal.errors import JournalError, StoredKey
+
+_WORDS: Final = re.compile(rb'"([A-Za-z][A-Za-z _-]{0,39})"')
+"""Matches the JSON of an event that is only a name, such as "placed" or "timed out"."""
+_GENERATED_ID: Final = re.compile(r"#|[0-9a-f]{12}|.{41}")
+"""Finds what marks the ID of a timer's or a command's event, a UUID, or any other ID that is too long to read."""
+_NAME_CHARS_MAX: Final = 100
+"""The sender of a webhook chooses its `type`, which can be as long as the event."""
+
+
+class _Names(msgspec.Struct, rename={"class_name": CLASS_FIELD}):
+    class_name: str | None = None
+    type: str | None = None
+
+
+def stored_name(payload: bytes) -> str | None:
+    """Return the name of an event's type, if it is stored in the journal's own field or in msgspec's default one."""
+    try:
+        names = msgspec.json.decode(payload, type=_Names)
+    except msgspec.DecodeError:
+        return None
+    name = names.class_name or names.type
+    return name and truncate(name, _NAME_CHARS_MAX)
+
+
+def type_of(event: OperationRecord) -> str | None:
+    """Return an event's `stored_name`. If the event is just a few words, they are better than an unreadable ID."""
+    words = _WORDS.fullmatch(event.payload)
+    if words and _GENERATED_ID.search(event.op_id):
+        return words[1].decode()
+    return stored_name(event.payload)
+
+
+def event_type(reader: Reader, position: int | None) -> str | None:
+    """Return the type of the event at a position, or `None` if it has none or cannot be read."""
+    event = _read_event(reader, position)
+    return type_of(event) if event else None
+
+
+def event_label(reader: Reader, position: int | None) -> str | None:
+    """Return what people call the event at a position, or `None` if it can only be named by its ID."""
+    event = _read_event(reader, position)
+    return _label_of(event) if event else None
+
+
+def effect_label(reader: Reader, key: StoredKey) -> str:
+    """Return what an effect does, and for which event in which stream, as far as that is known."""
+    event = None
+    with contextlib.suppress(JournalError):  # A report on a damaged journal must still be shown.
+        encoded = encode_key(key)
+        state = read_state(reader, encoded)
+        position = getattr(state.record, "event_position", 0) if state else 0
+        event = _read_event(reader, position or event_position_in_key(reader, encoded))
+    action = action_label(key, event)
+    if event is None:
+        return action
+    name = _label_of(event) or repr(event.op_id)
+    return f"{action} for {name} in {format_key(event.stream)}"
+
+
+def action_label(key: StoredKey, event: OperationRecord | None) -> str:
+    """Return the start of `effect_label`: the parts of a key, without those that only identify its event."""
+    parts = list(key) if isinstance(key, tuple) else [key]
+    if event is not None:
+        if parts[:3] == [event.stream, event.epoch, event.op_id]:
+            parts = parts[3:] or parts
+        else:
+            parts = [part for part in parts if part not in (event.stream, event.op_id)] or parts
+    return " ".join(format_key(str(part)) for part in parts)
+
+
+def _label_of(event: OperationRecord) -> str | None:
+    """Return an event's type, and its ID if a person may have chosen that. One stream can hold many orders."""
+    name = type_of(event)
+    if name is None:
+        return None
+    is_repeated = event.op_id.casefold() in (name.casefold(), event.stream.casefold())
+    if is_repeated or _GENERATED_ID.search(event.op_id):
+        return format_key(name)
+    return f"{format_key(name)} {event.op_id!r}"
+
+
+def _read_event(reader: Reader, position: int | None) -> OperationRecord | None:
+    try:
+        rows = reader.read_log(position - 1, 1) if position else []
+    except JournalError:  # The report is still useful without the label.
+        return None
+    return next((row.record for row in rows if isinstance(row.record, OperationRecord)), None)

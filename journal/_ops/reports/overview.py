@@ -1,0 +1,152 @@
+"""The state of a whole journal."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator
+from functools import cache, partial
+from typing import Any
+
+from msgspec.structs import replace
+
+from journal._base.format.records import INTENT, RestoredRow, StoredEffectEvent
+from journal._base.format.tables import HOLDS, LOGGED_EFFECTS, OPEN, OUTBOX, REFUSED, UNCHECKED
+from journal._base.storage import Row, Store, prefix_end, scan_valid
+from journal._base.support.times import to_datetime
+from journal._engine.consumers.progress.ownership import live_owner
+from journal._engine.consumers.repairs.cursor_actions import Indexes
+from journal._engine.effects.duplicates import read_duplicates
+from journal._engine.effects.ledger import is_continued
+from journal._engine.log.outbox import count_refused
+from journal._engine.log.outbox_entries import entry_of
+from journal._engine.timers.reports import summarize
+from journal._ops.reports import missing_effects
+from journal._ops.reports.cursor_failures import WAITING_NANOSECONDS_MAX
+from journal._ops.reports.cursors import cursor_statuses
+from journal._ops.reports.details import can_pass_logged, effect_detail, needing_attention
+from journal._ops.reports.headline import problems
+from journal._ops.reports.runs import runs_of_failures
+from journal._ops.reports.stalls import is_hung
+from journal._ops.reports.waiting import failures_max, unsettled_effects
+from journal.values.admin import CursorStatus, Pause, RunningEffect, Status, UnconfirmedRestore
+
+
+def status(store: Any, now: int, indexes: Indexes) -> Status:
+    """Return the cursors, the timers and the counts that need an operator. See `Admin.status`."""
+    head = store.head()
+    restore = store.latest_restore()
+    held = store.count(HOLDS) if restore else 0
+    # Count the missing effects before the uncertain ones. Otherwise a consumer could make a missing effect uncertain
+    # between the two reads, and we would report neither.
+    lost = store.count(LOGGED_EFFECTS) if restore else 0
+    missing = sum(1 for _ in missing_effects.read_missing(store)) if lost else 0
+    unsettled = unsettled_effects(store, failures_max(store))
+    uncertain = needing_attention(store, now, indexes, unsettled)
+    continued = [state for state in uncertain if is_continued(state.record)]
+    unchecked, outbox_seconds = _read_outbox(store, now)
+    duplicates = sum(1 for _ in read_duplicates(store))
+    refused = count_refused(store)
+    is_full = store.is_full()
+    mirror_problem = store.mirror_problem()
+    unconfirmed = _unconfirmed_restore(restore)
+    cursors = cursor_statuses(store, now, indexes, unsettled)
+    runs = runs_of_failures(store, cursors, continued)
+    pauses = list(_consumer_pauses(cursors, indexes))
+    long_ago = to_datetime(now - WAITING_NANOSECONDS_MAX)
+    long_parked = [cursor.name for cursor in cursors if any(last.at <= long_ago for last in cursor.parked)]
+    running = _running_effects(store)
+    hung = _hung_effects(running, cursors, now)
+    timers = summarize(store, now)
+    current = Status(
+        at=to_datetime(now),
+        head=head,
+        needs_operator=False,  # derived from the other fields below
+        uncertain=len(uncertain),
+        uncertain_passed=len(continued),
+        outbox=store.count(OUTBOX) + unchecked,
+        unchecked=unchecked,
+        outbox_seconds=outbox_seconds,
+        outbox_refused=refused,
+        restore_unconfirmed=unconfirmed is not None,
+        restore=unconfirmed,
+        look_up_until=to_datetime(restore.look_up_until) if restore and now < restore.look_up_until else None,
+        lost_effects=lost,
+        missing_effects=missing,
+        held_streams=held,
+        can_pass_logged=can_pass_logged(store, restore, uncertain),
+        is_full=is_full,
+        mirror_problem=mirror_problem,
+        duplicates=duplicates,
+        oldest_effect=_describe_running(store, running[0], indexes) if running else None,
+        hung_effects=[_describe_running(store, row, indexes) for row in hung],
+        pauses=pauses,
+        cursors=cursors,
+        failed_in_a_row=list(runs.failing),
+        latest_errors=runs.failing,
+        unwanted_in_a_row=runs.unwanted,
+        long_parked=long_parked,
+        timers=timers,
+    )
+    return with_verdict(current)
+
+
+def with_verdict(current: Status) -> Status:
+    """Derive `needs_operator` from the other fields of a status."""
+    return replace(current, needs_operator=any(problems(current)))
+
+
+def is_troubled(cursor: CursorStatus, failing: Container[str]) -> bool:
+    """Return whether a consumer is blocked, has parked events, or is among those `failing` permanently."""
+    return bool(cursor.reason or cursor.parked or cursor.name in failing)
+
+
+def troubled_first(cursors: list[CursorStatus], failing: Container[str]) -> list[CursorStatus]:
+    """Sort consumers for a list that may be cut: the stuck ones, the other troubled ones, and then by lag."""
+    return sorted(cursors, key=lambda each: (not each.is_stuck, not is_troubled(each, failing), -each.lag_seconds))
+
+
+def _read_outbox(store: Any, now: int) -> tuple[int, float]:
+    """Return how many entries wait for `validate` or `authorize`, and the age of the first entry in seconds.
+
+    Those entries come first. If there are none, the age is that of the first entry that is waiting to be drained.
+    """
+    row = next(scan_valid(store, UNCHECKED, REFUSED, 1), None)
+    if row is None:
+        return 0, 0.0
+    first = entry_of(row)
+    count = store.count(UNCHECKED)
+    if first.reason:  # A malformed entry may have no time.
+        return count, 0.0
+    return count, max(0.0, (now - first.at) / 1e9)
+
+
+def _unconfirmed_restore(restore: RestoredRow | None) -> UnconfirmedRestore | None:
+    if restore is None or restore.confirmed_at:
+        return None
+    return UnconfirmedRestore(restore.restore_id, to_datetime(restore.at))
+
+
+def _consumer_pauses(cursors: list[CursorStatus], indexes: Indexes) -> Iterator[Pause]:
+    """Yield the pauses of some cursors. They are not records of the log, so their times identify them."""
+    for cursor in cursors:
+        if cursor.is_paused and (each := indexes[cursor.name].pause):
+            yield Pause(cursor.name, to_datetime(each.at), each.actor, each.reason, position=each.at)
+
+
+def _running_effects(store: Store) -> list[Row[StoredEffectEvent]]:
+    """Return the effects that a live process is running, oldest first."""
+    find_live = cache(partial(live_owner, store))
+    intents = (row for row in scan_valid(store, OPEN, prefix_end(OPEN)) if row.record.phase is INTENT)
+    return sorted((row for row in intents if find_live(row.record.owner)), key=lambda row: row.record.at)
+
+
+def _hung_effects(
+    running: list[Row[StoredEffectEvent]], cursors: list[CursorStatus], now: int
+) -> list[Row[StoredEffectEvent]]:
+    """Return the effects that have run for too long, unless their consumer is already reported as stuck."""
+    stuck = {cursor.name for cursor in cursors if cursor.is_stuck}
+    return [row for row in running if is_hung(row.record, now) and row.record.consumer not in stuck]
+
+
+def _describe_running(store: Store, row: Row[StoredEffectEvent], indexes: Indexes) -> RunningEffect:
+    effect = effect_detail(store, row, indexes)
+    return RunningEffect(effect.record.key, to_datetime(row.record.at), effect.worker)

@@ -1,0 +1,174 @@
+"""Permanent failures, and what a consumer does once an operator has resolved its effect."""
+
+from __future__ import annotations
+
+import contextlib
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from operator import attrgetter
+from typing import Final, Literal, NamedTuple
+
+import msgspec
+
+from journal._base import storage
+from journal._base.codec.keys import decode_key, encode_key
+from journal._base.format.records import FAILED, ActionRow, StoredEffectEvent
+from journal._engine.consumers.progress import deferred
+from journal._engine.consumers.repairs import cursor_actions, resolutions
+from journal._engine.effects import ledger
+from journal._engine.log.streams import read_stream
+from journal.errors import CorruptRecordError, Key
+from journal.values import EffectEvent
+
+REPLAY_WARNING: Final = (
+    "A retry sends the same idempotency key, so a provider that stores failures repeats them until the key expires."
+)
+UNWANTED_ADVICE: Final = (
+    "If that many cancellations are plausible, you don't need to do anything. Otherwise, fix the effect's give_up_if, "
+    "deploy that, and resend the effects. The condition is asked again, so don't remove it, or the cancelled ones "
+    "will run too. Effects that went to an on_permanent_failure are listed as handled, and can't be resent."
+)
+REPEATED_ADVICE: Final = (
+    "Each of the ten has failed permanently, or is uncertain. Check whether they have a common cause, such as an "
+    "outage or an expired API key. This alarm ends when the effect succeeds, for example for a test order. It also "
+    "ends when you resolve or dismiss the failures, unless on_permanent_failure has handled them."
+)
+IN_DOUBT_ADVICE: Final = (
+    "An earlier attempt may have succeeded before the effect failed for good. For example, a customer may have paid "
+    "although the retry was declined. This doesn't block other events, but check with the provider what happened."
+)
+
+
+class ConsumedEvent(msgspec.Struct, frozen=True):
+    """The event for which a consumer has attempted an effect.
+
+    Attributes:
+        state: "unread" if the consumer will read it, "queued" if it will retry it, "parked" if that needs
+            `journal retry`, "passed" if it counts as finished, "dismissed" if an operator chose that, or "gone" if the
+            consumer can no longer read it.
+        later_events: The number of events that were appended to its stream after it.
+    """
+
+    consumer: str
+    position: int
+    state: Literal["unread", "queued", "parked", "dismissed", "passed", "gone"]
+    later_events: int = 0
+
+
+class Failures(NamedTuple):
+    """The permanent failures that an operator can act on, newest first. Their events weren't dismissed or deleted.
+
+    Attributes:
+        of_consumers: Those of consumers that certainly didn't happen.
+        in_doubt: Those of consumers or direct calls that may have happened after all.
+    """
+
+    of_consumers: list[ledger.State]
+    in_doubt: list[ledger.State]
+
+    def by_consumer(self) -> dict[str, list[EffectEvent]]:
+        """Return each consumer's failures, without those in doubt."""
+        found = defaultdict(list)
+        for state in self.of_consumers:
+            found[state.record.consumer].append(ledger.event_of(state))
+        return dict(found)
+
+    def all_of(self, consumer: str) -> list[EffectEvent]:
+        """Return one consumer's failures, including those in doubt."""
+        own = [state for state in self.of_consumers + self.in_doubt if state.record.consumer == consumer]
+        return [ledger.event_of(state) for state in sorted(own, key=attrgetter("position"), reverse=True)]
+
+    def keys_in_doubt(self) -> list[Key]:
+        """Return the keys of the failures in doubt."""
+        return [decode_key(state.record.key) for state in self.in_doubt]
+
+
+def find_failures(reader: storage.Reader, indexes: cursor_actions.Indexes, failed_max: int | None = None) -> Failures:
+    """Search the first `failed_max` failed effects. They can be many, so `Admin.status` leaves them out."""
+    unhandled = [state for state in _scan(reader, failed_max) if ledger.is_unhandled(state.record)]
+    unhandled.sort(key=attrgetter("position"), reverse=True)
+    listed = {state.position for state, _ in _with_open_events(reader, indexes, unhandled)}
+    kept = [state for state in unhandled if state.position in listed or not state.record.consumer]
+    return Failures(
+        of_consumers=[state for state in kept if state.record.consumer and not state.record.may_have_happened],
+        in_doubt=[state for state in kept if state.record.may_have_happened],
+    )
+
+
+def repeatable(reader: storage.Reader, indexes: cursor_actions.Indexes, *, with_unwanted: bool) -> list[ledger.State]:
+    """Return the failures that one resolution may cover: they haven't happened, and their events weren't set aside."""
+    states = (
+        state
+        for state in _scan(reader, None)
+        if ledger.is_unhandled(state.record) or (with_unwanted and is_unwanted(state.record))
+    )
+    found = _with_open_events(reader, indexes, states)
+    undecided = (state for state, last in found if last is None or last.action == "failed")
+    return [state for state in undecided if not state.record.may_have_happened]
+
+
+def _scan(reader: storage.Reader, failed_max: int | None) -> Iterator[ledger.State]:
+    """Yield the first `failed_max` failed effects, without the corrupt ones."""
+    return (state for state in islice(ledger.scan_phases(reader, FAILED), failed_max) if state.problem is None)
+
+
+def _with_open_events(
+    reader: storage.Reader, indexes: cursor_actions.Indexes, candidates: Iterable[ledger.State]
+) -> Iterator[tuple[ledger.State, ActionRow | None]]:
+    """Yield each failure whose event can be read and was not dismissed, with the last action if it is parked."""
+    failures = defaultdict(list)
+    for state in candidates:
+        if state.record.consumer:
+            failures[state.record.consumer].append(state)
+    for name, states in failures.items():
+        with contextlib.suppress(CorruptRecordError):  # The rest of a status must still be shown.
+            row = resolutions.cursor_of(reader, states[0].record)
+            if row is None:
+                continue
+            positions = {state.record.event_position for state in states}
+            index = cursor_actions.read_index(reader, name, indexes)
+            passed = cursor_actions.read_lasts(reader, name, positions, index)
+            positions -= {position for position, last in passed.items() if last.action == "dismiss"}
+            readable = {position for position, _ in resolutions.readable_events(reader, row.stream, positions)}
+            for state in states:
+                if state.record.event_position in readable:
+                    yield state, passed.get(state.record.event_position)
+
+
+def is_unwanted(entry: StoredEffectEvent) -> bool:
+    """Return whether an effect was certainly dropped by its `give_up_if`, and can be resent if that was wrong."""
+    return entry.is_finished_failure and not ledger.is_handled(entry)
+
+
+def consumed_event(reader: storage.Reader, key: Key, indexes: cursor_actions.Indexes) -> ConsumedEvent | None:
+    """Return an effect's event, or `None` if the effect has no consumer with an intact cursor."""
+    with contextlib.suppress(CorruptRecordError):  # `journal status` reports it.
+        return _consumed_event(reader, key, indexes)
+    return None
+
+
+def _consumed_event(reader: storage.Reader, key: Key, indexes: cursor_actions.Indexes) -> ConsumedEvent | None:
+    state = ledger.read_effect(reader, encode_key(key))
+    if state is None:
+        return None
+    row = resolutions.cursor_of(reader, state.record)
+    if row is None:
+        return None
+    name, position = state.record.consumer, state.record.event_position
+    event = resolutions.readable_event(reader, row, position)
+    if event is None:
+        return ConsumedEvent(name, position, "gone")
+    later_events = read_stream(reader, event.stream)[1] - event.sequence
+    if last := cursor_actions.read_last(reader, name, position, indexes):
+        if last.action == "dismiss":
+            return ConsumedEvent(name, position, "dismissed", later_events)
+        return ConsumedEvent(name, position, "queued" if last.action == "retry" else "parked", later_events)
+    has_passed = deferred.has_passed(reader, name, row, position)
+    return ConsumedEvent(name, position, "passed" if has_passed else "unread", later_events)
+
+
+def event_position(reader: storage.Reader, key: Key) -> int:
+    """Return the position of the event for which a consumer has attempted an effect, or 0."""
+    state = ledger.read_effect(reader, encode_key(key))
+    return state.record.event_position if state is not None and state.record.consumer else 0
