@@ -7,8 +7,8 @@ from pathlib import Path
 FIRST_USE = """
 import contextlib, dataclasses, datetime, decimal, logging, sys
 import pydantic
-import structlog  # `open` imports it, and forks wait for that.
 import journal
+from journal._base.support import imports
 
 class Model(pydantic.BaseModel):
     at: datetime.date
@@ -18,7 +18,8 @@ class Plain:
     total: decimal.Decimal
 
 logging.basicConfig(level=logging.DEBUG, filename="log")
-imported = set(sys.modules)
+unprotected = set()
+sys.addaudithook(lambda event, args: event == "import" and not imports._lock._is_owned() and unprotected.add(args[0]))
 with journal.open("j", create=True, events=Model | Plain, state=journal.Reducer(int, lambda n, _: n + 1, int)) as j:
     j.append_all("s", [("1", Model(at=datetime.date.min)), ("2", Plain(decimal.Decimal(1)))])
     intents = lambda c: [journal.Intent(c.op_id, lambda: 1 / 0, reconcile=str, request=c.data)]
@@ -26,8 +27,11 @@ with journal.open("j", create=True, events=Model | Plain, state=journal.Reducer(
         j.recover(0, intents=intents, concurrency=2)
     j.store.compact("s", 1, past_effects=["1"]), list(j.store.verify(deep=True))
     j.store.backup("backup"), j.store.vacuum()
-# Forks wait for these two imports.
-print(sorted(set(sys.modules) - imported - {"lmdb._envid", "pydantic.type_adapter"}))
+    with j.consumer("mail", intents=intents, concurrency=2, start="end"):
+        j.admin.status(), j.cron("t", Model(at=datetime.date.min), "0 0 1 1 *", "UTC", name="year")
+journal.restore("backup", "restored"), list(journal.verify("restored"))
+# Forks wait for these two imports under other locks.
+print(sorted(unprotected - {"lmdb._envid", "pydantic.type_adapter"}))
 """
 
 WITHOUT_IMPORTS = """
@@ -36,7 +40,8 @@ import journal
 
 open_async = journal.open_async
 import lmdb._envid
-journal.open(":memory:").close()
+with journal.open("j", create=True) as j, j.consumer("first", intents=lambda _: [], concurrency=2):
+    pass
 sys.meta_path.clear()  # Every further import fails, as it can after a deployment or without a free file descriptor.
 
 async def mail():
@@ -44,7 +49,7 @@ async def mail():
         await j.effect("async", run=lambda: "sent", reconcile=lambda: None)
 
 logging.basicConfig(level=logging.INFO, stream=sys.stdout)
-with journal.open("j", create=True) as j:
+with journal.open("j") as j:
     j.effect("sync", run=lambda: "sent", reconcile=lambda: None)
     with j.consumer("mail", intents=lambda _: [journal.Intent("consumer", lambda: "sent")], concurrency=2):
         j.wait_for_cursor("mail", j.append("orders", 1, op_id="1").position)
@@ -65,7 +70,7 @@ asyncio.run(main())
 """
 
 
-def test_first_use_imports_nothing(tmp_path: Path) -> None:
+def test_forks_wait_for_every_import_of_a_first_use(tmp_path: Path) -> None:
     """A child that is forked while another thread imports a module deadlocks when it needs that module."""
     assert subprocess.check_output([sys.executable, "-c", FIRST_USE], cwd=tmp_path, text=True) == "[]\n"
 

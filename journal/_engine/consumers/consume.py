@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import math
-from typing import Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from journal._base.primitives.requests import IDLE_POLL_SECONDS, Context, PollDelay, Read, Steps
-from journal._engine.consumers.concurrent.coordinator import Coordinator
+from journal._base.support.imports import import_late
 from journal._engine.consumers.control import Control
 from journal._engine.consumers.loop import Consumer, Restart
 from journal._engine.consumers.progress.delays import RememberedStop
@@ -18,6 +18,9 @@ from journal.values import Committed
 from recovery import Stop
 from recovery.retry import Retry
 from recovery.source import WalkOptions
+
+if TYPE_CHECKING:
+    from journal._engine.consumers.concurrent.coordinator import Coordinator
 
 
 class EffectConsumer(Consumer):
@@ -41,6 +44,9 @@ class EffectConsumer(Consumer):
         self._rounds = EffectRounds(ctx, hooks, self._cursor, options, start)
         self._has_read_actions = False
         self._options = prepare_options(ctx, options)
+        self._coordinator: type[Coordinator] | None = None
+        if self._options.concurrency > 1:  # A program that only calls `recover` starts faster without the scheduler.
+            self._coordinator = import_late("journal._engine.consumers.concurrent.coordinator").Coordinator
 
     def _create_cursor(self) -> Steps[None]:
         return self._rounds.create_cursor()
@@ -50,9 +56,11 @@ class EffectConsumer(Consumer):
         return super()._lead()
 
     def _advance(self) -> Steps[Stop | Restart | None]:
-        if self._options.concurrency > 1:
-            walk = Coordinator(self._ctx, self._hooks, self._options, self._cursor, self.control, self._retry).walk()
-            return (yield from walk)
+        if self._coordinator is not None:
+            coordinator = self._coordinator(
+                self._ctx, self._hooks, self._options, self._cursor, self.control, self._retry
+            )
+            return (yield from coordinator.walk())
         actions = self._rounds.actions
         is_first = not self._has_read_actions
         if is_first:

@@ -29,22 +29,18 @@ from journal._engine.runtime.driver import Driver, reconcile_timed_out, rejectin
 from journal._engine.runtime.group_commit import LoopCommits
 from journal._engine.runtime.handle import CALLBACK_THREADS_MAX, Handle
 from journal._engine.runtime.singleflight import InFlightCall, current_scope, enclosing_calls
-from journal._engine.runtime.threads import WAIT_SECONDS_MAX, LoopWakeup, ThreadCall, call_on_loop, discard_result
+from journal._engine.runtime.threads import (
+    WAIT_SECONDS_MAX,
+    LoopWakeup,
+    ThreadCall,
+    call_on_loop,
+    discard_result,
+    running_loop,
+)
 from journal.errors import JournalClosedError, JournalError
 
 _CANCEL_SECONDS: Final = 1.0
 """How long a coroutine gets to finish after it was asked to stop."""
-
-
-def running_loop() -> asyncio.AbstractEventLoop:
-    """Return the running asyncio loop. Raise `RuntimeError` under any other async library."""
-    try:
-        return asyncio.get_running_loop()
-    except RuntimeError:
-        raise RuntimeError(
-            "no asyncio event loop is running. The journal supports threads, asyncio and gevent "
-            "(under Trio or Twisted, use journal.open() from a worker thread)."
-        ) from None
 
 
 class AsyncRuntime:

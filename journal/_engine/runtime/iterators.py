@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Itera
 from typing import NoReturn
 
 from journal._base.support.generics import T
-from journal._engine.runtime.async_driver import running_loop
+from journal._engine.runtime.threads import running_loop
 
 
 class Items(Iterator[T]):

@@ -244,3 +244,14 @@ def _dismiss(idle: list[_PoolThread]) -> None:
     with contextlib.suppress(IndexError):
         while True:
             idle.pop().wakeup.set()
+
+
+def running_loop() -> asyncio.AbstractEventLoop:
+    """Return the running asyncio loop. Raise `RuntimeError` under any other async library."""
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        raise RuntimeError(
+            "no asyncio event loop is running. The journal supports threads, asyncio and gevent "
+            "(under Trio or Twisted, use journal.open() from a worker thread)."
+        ) from None

@@ -11,7 +11,7 @@ These are the modules, from the highest layer to the lowest:
     releasing   ends the holds that protect timers from a wrong clock
     cron        computes ticks, and declares recurring timers
     setting     collects the timers that a command sets and cancels
-    reports     lists timers, and summarizes them for `journal status`
+    reports     lists timers in their public form
     checking    finds the timers that damage keeps from firing
     permission  decides whether a handle may fire a timer
     rows        reads and writes timers, keeps their queues in step, and has the limits for a stream

@@ -7,10 +7,9 @@ matches. Daylight saving follows the rules of Debian's cron.
 
 from __future__ import annotations
 
-from datetime import date, datetime, time, timedelta
+from datetime import date, datetime, time, timedelta, tzinfo
 from itertools import islice
 from typing import Any, Final
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from msgspec.structs import replace
 
@@ -192,7 +191,7 @@ def _tick_on(timer: TimerRow, day: date) -> int:
 
 
 def _midnight(timer: TimerRow, day: date) -> int:
-    return to_nanoseconds(datetime.combine(day, time(), ZoneInfo(timer.timezone)))
+    return to_nanoseconds(datetime.combine(day, time(), _zone(timer.timezone)))
 
 
 def _time_of_day(timer: TimerRow) -> timedelta | None:
@@ -227,7 +226,7 @@ def _ticks_at(timer: TimerRow, match: datetime) -> list[int]:
     """Return the ticks for a local time that the expression matches, which the clocks may skip or repeat."""
     minute, hour, *_ = timer.cron.split()
     has_fixed_times = not minute.startswith("*") and not hour.startswith("*")
-    local = match.replace(tzinfo=ZoneInfo(timer.timezone))
+    local = match.replace(tzinfo=_zone(timer.timezone))
     if has_fixed_times:
         while _is_skipped(local):
             local += timedelta(minutes=1)
@@ -243,7 +242,7 @@ def _is_skipped(local: datetime) -> bool:
 
 
 def _local_time(timer: TimerRow, at: int) -> datetime:
-    return to_datetime(at).astimezone(ZoneInfo(timer.timezone))
+    return to_datetime(at).astimezone(_zone(timer.timezone))
 
 
 def _check_expression(expression: object) -> str:
@@ -261,11 +260,16 @@ def _check_expression(expression: object) -> str:
     return " ".join(fields)
 
 
+def _zone(name: str) -> tzinfo:
+    zone: tzinfo = import_late("zoneinfo").ZoneInfo(name)
+    return zone
+
+
 def _check_timezone(timezone: object) -> str:
     name = check_name(timezone, "timezone", _TEXT_BYTES_MAX)
     try:
-        ZoneInfo(name)
-    except (ZoneInfoNotFoundError, ValueError, OSError):
+        _zone(name)
+    except (KeyError, ValueError, OSError):  # ZoneInfoNotFoundError is a KeyError.
         raise ValueError(
             f"unknown time zone {name!r}. Use an IANA name, such as 'Europe/Berlin' or 'UTC'. "
             "If the name is right, this machine lacks the time zone database: pip install tzdata"

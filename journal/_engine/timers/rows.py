@@ -287,7 +287,7 @@ def is_damaged(row: Row) -> bool:
 
 
 def read_queue(reader: Reader, start: bytes, end: bytes, limit: int = STREAMS_PER_COMMIT) -> dict[bytes, str]:
-    """Return the first streams in a range of a queue, by key. Damaged rows are left to `reports.summarize`."""
+    """Return the first streams in a range of a queue, by key. Damaged rows are left to the status."""
     intact = (row for row in storage.scan_range(reader, start, end, limit) if not is_damaged(row))
     return {row.key: row.value.decode() for row in islice(intact, limit)}
 

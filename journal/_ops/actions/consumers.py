@@ -31,6 +31,7 @@ from journal._engine.consumers.progress import deferred, ownership
 from journal._engine.consumers.repairs import cursor_actions, resolutions
 from journal._engine.effects import ledger
 from journal._engine.log import cursors, reading, streams
+from journal._ops.reports.action_lists import action_of
 from journal.errors import CorruptRecordError, EffectConflictError
 from journal.values import Committed
 from journal.values.admin import CursorAction, CursorMove
@@ -163,7 +164,7 @@ def _has_changed(listed: CursorAction | None, last: ActionRow | None) -> bool:
     """Return whether an operator has chosen an event from a list that no longer shows its last action."""
     if listed is None:
         return False
-    return last is None or cursor_actions.action_of(last) != replace(listed, waits_for=None)
+    return last is None or action_of(last) != replace(listed, waits_for=None)
 
 
 def _find_failed(name: str, position: int, reader: storage.Reader) -> ledger.State | None:

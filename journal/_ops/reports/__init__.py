@@ -1,5 +1,6 @@
 """The queries of operators. They only read.
 
+action_lists        the actions on a cursor, as a status lists them
 browsing            pages of streams and events, and the search for a provider's reference
 causes              why an effect has stopped, and which effects have the same cause
 commands            the commands that `Execute` has run for an event
@@ -23,6 +24,7 @@ restore_steps       the short form of the restore checklist
 runs                the kinds of effect that have failed, or were unwanted, ten times in a row
 stalls              the consumers that hang, crash or do not run
 stats               the counts and sizes of the journal
+timer_counts        how many timers are in each queue
 timers              what is wrong with the timers, and what to do about it
 waiting             the events that wait in a consumer with several workers, and how many of them a status reads
 

@@ -21,6 +21,7 @@ from journal._engine.consumers.repairs import cursor_actions, resolutions
 from journal._engine.effects import ledger
 from journal._engine.log import cursors, reading, restores, streams
 from journal._engine.log.metadata import stored_at
+from journal._ops.reports.action_lists import action_of, read_listing
 from journal._ops.reports.cursor_advice import (
     FAILED_RETRY_ADVICE,
     OLDER_CODE_ADVICE,
@@ -117,7 +118,7 @@ def _status(
         status = CursorStatus(name, row.cursor, age, owner is not None, kind=row.kind, unread_seconds=age)
         if owner is not None:
             status = replace(status, pid=owner.pid, host=owner.host)
-        listing = cursor_actions.read_listing(store, name, row.revision, indexes)
+        listing = read_listing(store, name, row.revision, indexes)
         parked = cursor_actions.read_parked(store, listing.parked)
         status = replace(status, parked=_list_parked(store, row, parked), actions=listing.actions)
         waiting = WaitingRows(store, name, row, indexes[name], parked)
@@ -440,7 +441,7 @@ def _list_parked(
     reader: storage.Reader, row: records.CursorRow, parked: dict[int, records.ActionRow]
 ) -> tuple[CursorAction, ...]:
     """Return the public form of each parked event's last action, and mark the retries that wait for a failed one."""
-    listed = {position: cursor_actions.action_of(last) for position, last in parked.items()}
+    listed = {position: action_of(last) for position, last in parked.items()}
     queued = [position for position, last in parked.items() if last.action == "retry"]
     failed = FailedRetries(reader, row, parked if queued else {})
     for position in queued:

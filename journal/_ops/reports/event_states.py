@@ -15,6 +15,7 @@ from journal._engine.consumers.progress import deferred
 from journal._engine.consumers.progress.failures import WAITING
 from journal._engine.consumers.repairs import cursor_actions
 from journal._engine.log.cursors import read_row
+from journal._ops.reports.action_lists import action_of
 from journal.errors import CorruptRecordError
 from journal.values.admin import CursorAction, CursorStatus
 
@@ -68,7 +69,7 @@ def _set_aside(
     reader: Reader, indexes: cursor_actions.Indexes, name: str, positions: list[int]
 ) -> dict[int, EventState]:
     lasts = cursor_actions.read_lasts(reader, name, positions, cursor_actions.read_index(reader, name, indexes))
-    return {position: EventState("set-aside", cursor_actions.action_of(last)) for position, last in lasts.items()}
+    return {position: EventState("set-aside", action_of(last)) for position, last in lasts.items()}
 
 
 def _not_ready(reader: Reader, name: str, row: CursorRow, unpassed: set[int]) -> dict[int, EventState]:

@@ -7,7 +7,7 @@ from typing import Final
 
 from journal._base.codec.text import format_count, one_line
 from journal._engine.consumers.progress.failures import WAITING
-from journal._engine.consumers.repairs.cursor_actions import needs_operator
+from journal._ops.reports.action_lists import needs_operator
 from journal._ops.reports.cursors import consumer_state
 from journal._ops.reports.outages import describe_outage, is_explained_by_outage, named_outages
 from journal._ops.reports.stalls import lacks_process

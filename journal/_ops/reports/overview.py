@@ -18,7 +18,6 @@ from journal._engine.effects.duplicates import read_duplicates
 from journal._engine.effects.ledger import is_continued
 from journal._engine.log.outbox import count_refused
 from journal._engine.log.outbox_entries import entry_of
-from journal._engine.timers.reports import summarize
 from journal._ops.reports import missing_effects
 from journal._ops.reports.cursor_failures import WAITING_NANOSECONDS_MAX
 from journal._ops.reports.cursors import cursor_statuses
@@ -26,6 +25,7 @@ from journal._ops.reports.details import can_pass_logged, effect_detail, needing
 from journal._ops.reports.headline import problems
 from journal._ops.reports.runs import runs_of_failures
 from journal._ops.reports.stalls import is_hung
+from journal._ops.reports.timer_counts import summarize
 from journal._ops.reports.waiting import failures_max, unsettled_effects
 from journal.values.admin import CursorStatus, Pause, RunningEffect, Status, UnconfirmedRestore
 

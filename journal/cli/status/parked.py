@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from journal._engine.consumers.repairs.cursor_actions import needs_operator
 from journal._engine.consumers.repairs.resolutions import needs_resolution
+from journal._ops.reports.action_lists import needs_operator
 from journal._ops.reports.effect_states import UNHANDLED_STATES, state_of
 from journal.admin import CursorStatus
 from journal.cli.consumers import dismiss_command, retry_command

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from journal._base.support.times import to_nanoseconds
-from journal._engine.timers.reports import summarize
+from journal._ops.reports.timer_counts import summarize
 from journal._ops.reports.timers import count_unlisted, find_problems, release_command
 from journal.admin import Status
 from journal.cli.sections import print_facts, print_paragraph, print_section, print_text

@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+from collections.abc import Callable
 from pathlib import Path
 
 import journal
@@ -29,3 +30,33 @@ def test_command_loads_no_optional_tool(tmp_path: Path) -> None:
     modules = modules_after("from journal.cli import main; main()", "store", "verify", tmp_path)
 
     assert below("journal", modules) & {"contrib", "testing", "ui"} == set()
+
+
+SERVICE = """
+import journal
+
+def mails(event):
+    return [journal.Intent(event.effect_key("mail"), lambda: sent.append(event.data))]
+
+def order(tx, item):
+    tx.append("orders", item)
+
+sent = []
+with journal.open(sys.argv[1]) as j:
+    j.append("orders", "tea", op_id="1")
+    j.execute(order, "cake", key="2")
+    j.recover("mails", intents=mails, start="beginning")
+    with j.consumer("mails", intents=mails, concurrency=8):
+        j.wait_for_cursor("mails", j.append("orders", "jam", op_id="3").position)
+assert sent == ["tea", "cake", "jam"]
+"""
+
+
+def test_service_runs_without_the_operators_code(new_journal_location: Callable[[], str]) -> None:
+    location = new_journal_location()
+    journal.open(location, create=True).close()
+
+    modules = modules_after(SERVICE.lstrip(), location)
+
+    assert "_engine" in below("journal", modules)
+    assert below("journal", modules) & {"_ops", "admin", "store"} == set()

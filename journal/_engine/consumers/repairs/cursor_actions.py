@@ -13,24 +13,24 @@ A "pause" applies to the whole cursor. It trips the fence of the running events,
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from journal._base import storage
-from journal._base.codec.keys import decode_key
 from journal._base.format.packing import encode, name_key, pack_u64
 from journal._base.format.records import ACCEPTED, ActionRow, CursorRow, StoredEffectEvent, shown_action
 from journal._base.format.tables import CURSOR_ACTIONS
 from journal._base.primitives.requests import Log, Steps
 from journal._base.primitives.rows import get_all
-from journal._base.support.times import to_datetime
 from journal._engine.consumers.progress import deferred
 from journal._engine.effects import ledger
 from journal._engine.log.cursors import cursor_key, next_revision, read_row
 from journal._engine.log.streams import read_epochs
-from journal.values.admin import CursorAction
+
+if TYPE_CHECKING:
+    from journal.values.admin import CursorAction
 
 Change = tuple[*tuple[ActionRow, ...], CursorRow | None]
 """One or more actions, and the cursor's new row or `None` to delete it."""
@@ -38,8 +38,6 @@ Change = tuple[*tuple[ActionRow, ...], CursorRow | None]
 RESOLVED: Final = "its effect was resolved"
 """The reason of an action of `resolve`. The operator's words are only in the effect's record, for `erase_effect`."""
 
-_LISTED_MAX: Final = 1_000
-"""The actions that a status lists. Dismissing a stream stores one for each of its events."""
 _LOGGED: Final = ("action", "actor", "position", "previous", "stream", "op_id")
 
 
@@ -62,7 +60,7 @@ class ActionIndex(msgspec.Struct, frozen=True):
         queued: Those whose retry is queued.
         failed: Those whose retry has failed. A round removes the ones that don't block other retries.
         pause: The action that has paused the cursor, unless it was resumed since.
-        listing: The result of `read_listing`, if that was called since the last action.
+        listing: What a status has listed, if one was read since the last action.
     """
 
     count: int = 0
@@ -112,18 +110,6 @@ def read_index(reader: storage.Reader, name: str, indexes: Indexes) -> ActionInd
     index = _extend(reader, index, actions)
     indexes[name] = index
     return index
-
-
-def read_listing(reader: storage.Reader, name: str, revision: int, indexes: Indexes) -> Listing:
-    """Return a cursor's actions. Read them again only for a new revision, which may have erased any of the reasons."""
-    index = read_index(reader, name, indexes)
-    listing = index.listing
-    if listing is None or listing.revision != revision:
-        actions = read_actions(reader, name, max(index.count - _LISTED_MAX, 0)) if index.count else []
-        parked = read_lasts(reader, name, index.parked, index)
-        listing = Listing(revision, tuple(map(action_of, actions)), list(parked.values()))
-        indexes[name] = replace(index, listing=listing)
-    return listing
 
 
 def _extend(reader: storage.Reader, index: ActionIndex, actions: list[ActionRow]) -> ActionIndex:
@@ -197,11 +183,6 @@ def is_dismissed(reader: storage.Reader, name: str, position: int, indexes: Inde
 def is_resolution(action: ActionRow | CursorAction) -> bool:
     """Return whether `resolve` has recorded an action. Only the stored reason shows that, so its text cannot change."""
     return action.reason == RESOLVED
-
-
-def needs_operator(last: CursorAction) -> bool:
-    """Return whether an operator has begun to repair a parked event, and nothing will finish the repair."""
-    return last.action == "failed" or (last.action == "park" and is_resolution(last))
 
 
 def first_parked(reader: storage.Reader, name: str, stream: str) -> int | None:
@@ -313,12 +294,6 @@ def revised_rows(reader: storage.Reader, name: str, at: int) -> list[tuple[bytes
     """
     row = read_row(reader, name)
     return [(cursor_key(name), encode(replace(row, revision=next_revision(row, at))))] if row else []
-
-
-def action_of(row: ActionRow) -> CursorAction:
-    """Return the public form of an action."""
-    key = None if row.key is None else decode_key(row.key)
-    return CursorAction(**asdict(row) | {"action": shown_action(row.action), "at": to_datetime(row.at), "key": key})
 
 
 def needs_force(name: str, row: CursorRow, through: int, entry: StoredEffectEvent) -> bool:

@@ -1,0 +1,47 @@
+"""The actions on a cursor, as a status lists them."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import asdict, replace
+
+from journal._base import storage
+from journal._base.codec.keys import decode_key
+from journal._base.format.records import ActionRow, shown_action
+from journal._base.support.times import to_datetime
+from journal._engine.consumers.repairs.cursor_actions import (
+    Indexes,
+    Listing,
+    is_resolution,
+    read_actions,
+    read_index,
+    read_lasts,
+)
+from journal.values.admin import CursorAction
+
+_LISTED_MAX: Final = 1_000
+"""The actions that a status lists. Dismissing a stream stores one for each of its events."""
+
+
+def read_listing(reader: storage.Reader, name: str, revision: int, indexes: Indexes) -> Listing:
+    """Return a cursor's actions. Read them again only for a new revision, which may have erased any of the reasons."""
+    index = read_index(reader, name, indexes)
+    listing = index.listing
+    if listing is None or listing.revision != revision:
+        actions = read_actions(reader, name, max(index.count - _LISTED_MAX, 0)) if index.count else []
+        parked = read_lasts(reader, name, index.parked, index)
+        listing = Listing(revision, tuple(map(action_of, actions)), list(parked.values()))
+        indexes[name] = replace(index, listing=listing)
+    return listing
+
+
+def action_of(row: ActionRow) -> CursorAction:
+    """Return the public form of an action."""
+    key = None if row.key is None else decode_key(row.key)
+    return CursorAction(**asdict(row) | {"action": shown_action(row.action), "at": to_datetime(row.at), "key": key})
+
+
+def needs_operator(last: CursorAction) -> bool:
+    """Return whether an operator has begun to repair a parked event, and nothing will finish the repair."""
+    return last.action == "failed" or (last.action == "park" and is_resolution(last))
