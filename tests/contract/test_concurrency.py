@@ -92,7 +92,7 @@ def test_running_effect_does_not_block_other_keys(j: Journal) -> None:
 def test_eight_keys_run_in_parallel(j: Journal) -> None:
     barrier = threading.Barrier(8)
     calls = [
-        BackgroundCall(lambda key=key: j.effect(("k", key), run=lambda: barrier.wait(60) * 0, reconcile=unused()))  # type: ignore[misc]  # mypy cannot infer a lambda with a default
+        BackgroundCall(lambda key=key: j.effect(("k", key), run=lambda: barrier.wait(60) * 0, reconcile=unused()))
         for key in range(8)
     ]
 

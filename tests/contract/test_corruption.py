@@ -143,7 +143,7 @@ def test_newer_format_is_rejected_unmodified(open_journal: Open, path: Path) -> 
 
     for options in ({}, {"create": True}, {"readonly": True}):
         with pytest.raises(UnsupportedFormatError) as caught:
-            journal.open(path, **options)  # type: ignore[arg-type]  # deliberately invalid
+            journal.open(path, **options)
         for error in (caught.value, pickle.loads(pickle.dumps(caught.value))):
             assert str(version + 1) in str(error.found)
             assert str(version) in str(error.supported)

@@ -167,7 +167,7 @@ def test_many_effects_in_flight_record_their_outcomes(j: Journal, disk: Disk) ->
     def settle(index: int) -> Any:
         return j.effect(("k", index), run=runs[index], reconcile=unused())
 
-    calls = [BackgroundCall(lambda index=index: settle(index)) for index in range(IN_FLIGHT)]  # type: ignore[misc]  # mypy cannot infer a lambda with a default
+    calls = [BackgroundCall(lambda index=index: settle(index)) for index in range(IN_FLIGHT)]
     for _ in calls:
         assert started.acquire(timeout=TIMEOUT_SECONDS)
     fill_disk(j, disk)

@@ -67,7 +67,7 @@ def test_path_with_stray_whitespace_creates_no_journal(
 @pytest.mark.lmdb
 def test_options_are_keyword_only(path: Path) -> None:
     with pytest.raises(TypeError):
-        journal.open(path, int)  # type: ignore[call-arg]  # deliberately invalid
+        journal.open(path, int)
 
     assert not path.exists()
 

@@ -81,8 +81,8 @@ def reconciled(j: Journal, value: Any, returns: Any) -> tuple[Any, Any]:
 # Each route stores a value, and returns the results of the first call and of a replay.
 ROUTES: dict[str, Callable[[Journal, Any, Any], tuple[Any, Any]]] = {
     "effect": lambda j, value, returns: (
-        j.effect("k", run=lambda: value, reconcile=unused(), returns=returns).proof,  # type: ignore[union-attr]  # the effect is accepted
-        j.effect("k", run=unused(), reconcile=unused(), returns=returns).proof,  # type: ignore[union-attr]  # the effect is accepted
+        j.effect("k", run=lambda: value, reconcile=unused(), returns=returns).proof,
+        j.effect("k", run=unused(), reconcile=unused(), returns=returns).proof,
     ),
     "reconcile": reconciled,
     "run_effect": lambda j, value, returns: (
@@ -230,7 +230,7 @@ def test_result_is_decoded_as_the_declared_type(j: Journal, route: str, name: st
 
 @pytest.mark.parametrize("name", ["wrong field", "wrong type", "missing field"])
 def test_result_of_another_type_is_rejected(j: Journal, name: str) -> None:
-    value: Any = {"wrong field": Receipt(1), "wrong type": "m-1", "missing field": {"lines": [1]}}[name]  # type: ignore[arg-type]  # deliberately invalid
+    value: Any = {"wrong field": Receipt(1), "wrong type": "m-1", "missing field": {"lines": [1]}}[name]
 
     with pytest.raises(EffectUnresolvedError) as effect:
         j.effect("e", run=lambda: value, reconcile=unused(), returns=Receipt)

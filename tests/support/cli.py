@@ -21,7 +21,7 @@ import journal
 from journal.cli.app import app
 
 # `CliRunner` builds the parsers of all commands for each call, which takes far longer than most commands.
-typer.testing._get_command = functools.cache(typer.main.get_command)  # type: ignore[attr-defined]  # private
+typer.testing._get_command = functools.cache(typer.main.get_command)
 
 ROOT: Any = typer.main.get_command(app)
 GROUPS = {"": ROOT} | {name: each for name, each in ROOT.commands.items() if hasattr(each, "commands")}
@@ -106,7 +106,7 @@ class LogFile:
 
 def json_logger(path: Path) -> Any:
     return structlog.wrap_logger(
-        structlog.WriteLogger(LogFile(path)),  # type: ignore[arg-type]  # only write and flush are used
+        structlog.WriteLogger(LogFile(path)),
         processors=[structlog.processors.add_log_level, structlog.processors.JSONRenderer()],
     )
 

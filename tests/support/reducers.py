@@ -347,7 +347,7 @@ def struct_with_the_first_of_a_set(cart: StructCart, sale: Sold) -> StructCart:
 
 class Fee(msgspec.Struct):
     count: int = 0
-    amount: Decimal = 0  # type: ignore[assignment]  # the mistake under test
+    amount: Decimal = 0
     text: str = ""
 
 
@@ -358,7 +358,7 @@ def struct_from_a_dict_with_a_mistyped_default(fee: Fee, _: Sold) -> Any:
 
 class Tally(msgspec.Struct):
     text: str = ""
-    rates: tuple[float, ...] = msgspec.field(default_factory=list)  # type: ignore[arg-type]  # the mistake under test
+    rates: tuple[float, ...] = msgspec.field(default_factory=list)
 
 
 @case(Tally, refusal=r"'dict' at \$ would read back as 'Tally'")

@@ -296,7 +296,7 @@ def test_sync_api_rejects_coroutine_functions(path: Path) -> None:
                 lambda: a.sync.effect("k", run=unused(), reconcile=failing),
                 lambda: a.sync.run_effect("k", failing),
                 lambda: a.sync.step("k", failing),
-                lambda: a.sync.recover(0, intents=failing),  # type: ignore[arg-type]  # deliberately invalid
+                lambda: a.sync.recover(0, intents=failing),
             ):
                 with pytest.raises(TypeError):
                     await asyncio.to_thread(call)

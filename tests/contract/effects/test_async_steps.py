@@ -61,7 +61,7 @@ class DeliveryLog:
 
     def _styled(self, plain: Callable[..., Any], coroutine: Callable[..., Any]) -> Callable[..., Any]:
         def awaitable(*args: Any) -> Awaitable[Any]:
-            return coroutine(*args)  # type: ignore[no-any-return]  # the callable is untyped
+            return coroutine(*args)
 
         return {"plain": plain, "coroutine": coroutine, "awaitable": awaitable}[self._style]
 

@@ -189,4 +189,4 @@ def test_consumer_wakes_when_the_period_ends_and_is_not_stuck(open_default: Open
 
 def test_none_is_refused_as_the_default_period() -> None:
     with pytest.raises(TypeError, match="grace must be"):
-        journal.open(":memory:", grace=None)  # type: ignore[arg-type]  # the mistake
+        journal.open(":memory:", grace=None)

@@ -186,7 +186,7 @@ def test_effect_key_is_valid_for_longest_op_id(j: Journal, character: str) -> No
 
 def test_equal_tuples_are_same_key(j: Journal) -> None:
     parts = ["order", 7]
-    accept(j, tuple(parts), "m-1")  # type: ignore[arg-type]  # deliberately invalid
+    accept(j, tuple(parts), "m-1")
 
     assert j.effect(("order", 7), run=unused(), reconcile=unused()) == Accepted("m-1", "run")
 

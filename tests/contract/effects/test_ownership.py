@@ -540,7 +540,7 @@ def test_killed_writer_releases_lock(j: Journal, start_peer: Start) -> None:
         writer = start_peer("flood")
         writer.expect("opened")
         head = j.head()
-        wait_until(lambda head=head: j.head() > head + 5)  # type: ignore[misc]  # mypy cannot infer a lambda with a default
+        wait_until(lambda head=head: j.head() > head + 5)
         writer.kill()
         j.append("mine", 1, op_id=str(j.head()))
 

@@ -391,7 +391,7 @@ def test_struct_with_wrong_field_type_is_rejected(open_journal: Callable[..., Jo
     j = open_journal(events=Order)
 
     with pytest.raises(InvalidOperationError, match=r"count"):
-        j.append("s", Order(1, [Item("pen", "two")]), op_id="1")  # type: ignore[arg-type]  # deliberately invalid
+        j.append("s", Order(1, [Item("pen", "two")]), op_id="1")
 
     assert j.head() == 0
 

@@ -111,7 +111,7 @@ def test_upcast_excuses_a_rename_that_only_the_new_release_would_accept(deploy: 
 @pytest.mark.parametrize(
     "declare",
     [
-        lambda name: struct("Sold", **{name: int}),  # type: ignore[arg-type]  # the name is that of a field
+        lambda name: struct("Sold", **{name: int}),
         lambda name: struct("Sold", forbid_unknown_fields=True, **{name: OPTIONAL}),
         lambda name: pydantic_model("Sold", __config__={"extra": "forbid"}, **{name: OPTIONAL}),
     ],
@@ -155,11 +155,11 @@ class Tree(Generic[T]):
 
 
 def test_recursive_and_generic_types_are_compared(deploy: Deploy) -> None:
-    deploy(Tree[Sold], Tree(Sold(cents=1), []))  # type: ignore[valid-type]  # declared at run time
-    deploy(Tree[Sold])  # type: ignore[valid-type]  # as above
+    deploy(Tree[Sold], Tree(Sold(cents=1), []))
+    deploy(Tree[Sold])
 
     with refused():
-        deploy(Tree[Renamed])  # type: ignore[valid-type]  # as above
+        deploy(Tree[Renamed])
 
 
 def test_one_start_with_warn_gets_past_a_refusal_for_good(deploy: Deploy, caplog: pytest.LogCaptureFixture) -> None:
@@ -344,8 +344,8 @@ def test_rename_by_a_union_without_stored_names_is_refused(deploy: Deploy, old: 
             cart(Terms | typed_dict("Gift", kind=Literal["b"], to=str), dataclass),
             id="discriminator",
         ),
-        pytest.param(cart(Terms, dataclass), cart(Terms | list[NewTerms], dataclass), id="list"),  # type: ignore[valid-type]  # declared at run time
-        pytest.param(cart(Line), cart(Line | list[NewLine] | tuple[int, ...]), id="nested list"),  # type: ignore[valid-type]  # declared at run time
+        pytest.param(cart(Terms, dataclass), cart(Terms | list[NewTerms], dataclass), id="list"),
+        pytest.param(cart(Line), cart(Line | list[NewLine] | tuple[int, ...]), id="nested list"),
         pytest.param(cart(Line), cart(Line | pydantic_model("Gift", to=str)), id="missing required field"),
         pytest.param(cart(Line), cart(Line | pydantic_model("Noted", __base__=Line, note=str)), id="added field"),
         pytest.param(cart(Line, dataclass), cart(Line | NewLine, dataclass), id="stored name"),

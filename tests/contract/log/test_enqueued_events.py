@@ -103,7 +103,7 @@ CORRECT_FIELDS: list[tuple[Any, dict[str, Any]]] = [
     (frozenset[tuple[int, int]], {"value": [[2, 1], [1, 2]]}),
     (dict[int, list[float]], {"value": {"1": [1, 2.5]}}),
     (dict[str, Any], {"value": {"$type": "Event0", "type": "other"}}),
-    (list[dataclass("Line", count=(int, 1))], {"value": [{}, {"count": 2}]}),  # type: ignore[misc]  # made at run time
+    (list[dataclass("Line", count=(int, 1))], {"value": [{}, {"count": 2}]}),
 ]
 
 

@@ -46,4 +46,4 @@ def test_validate_and_authorize_receive_the_bare_operation(open_journal: Callabl
 
 def test_envelope_must_be_a_bool() -> None:
     with pytest.raises(TypeError, match="envelope"):
-        Reducer(list, remember, Seen, envelope="yes")  # type: ignore[arg-type]  # under test
+        Reducer(list, remember, Seen, envelope="yes")

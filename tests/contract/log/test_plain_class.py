@@ -36,7 +36,7 @@ def test_misreading_is_refused_until_the_printed_upcast_is_added(
 ) -> None:
     line = model("Line", day=date)
     lines = [line(day=date(2026, 1, 2))]
-    fields = {"lines": list[line]}  # type: ignore[valid-type]  # The class is generated.
+    fields = {"lines": list[line]}
     deposited, withdrawn = model("Deposited", **fields, **added), model("Withdrawn", **fields)
     store(open_journal, model("Deposited", **fields)(lines=lines))
 

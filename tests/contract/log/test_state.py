@@ -582,7 +582,7 @@ def test_unserializable_state_rejects_operation(open_journal: Open, state: Any, 
 
 
 def test_wrong_state_field_type_error_has_path(open_journal: Open) -> None:
-    j = open_journal(state=summing(apply=lambda *_: Account("much")))  # type: ignore[arg-type]  # deliberately invalid
+    j = open_journal(state=summing(apply=lambda *_: Account("much")))
     with pytest.raises(InvalidOperationError, match=r"\$\.balance"):
         put(j, 1)
 

@@ -145,7 +145,7 @@ def test_past_tags_must_be_a_collection_of_names(j: Journal) -> None:
     with pytest.raises(TypeError, match="past_tags"):
         j.store.compact("s", 0, past_tags="username")
     with pytest.raises(TypeError, match="past_tags must be a str, not Tag"):
-        j.store.compact("s", 0, past_tags=[by_name])  # type: ignore[list-item]  # the mistake
+        j.store.compact("s", 0, past_tags=[by_name])
 
 
 @pytest.mark.lmdb

@@ -109,7 +109,7 @@ class TestDeclarations:
             with pytest.raises(TypeError, match="takes a value of a tag"):
                 j.execute(read_stream, key="1")
         with pytest.raises(TypeError, match="must be a str or a UUID, not int"):
-            by_topic(7)  # type: ignore[arg-type]  # the mistake under test
+            by_topic(7)
 
 
 class TestAppends:

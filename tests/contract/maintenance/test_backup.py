@@ -182,7 +182,7 @@ def test_invalid_restore_creates_nothing(tmp_path: Path) -> None:
     with pytest.raises(journal.errors.UnsupportedFormatError):
         journal.restore(tmp_path / "other", tmp_path / "new")
     with pytest.raises(TypeError):
-        journal.restore(tmp_path / "other", tmp_path / "new", clock=5)  # type: ignore[arg-type]  # deliberately invalid
+        journal.restore(tmp_path / "other", tmp_path / "new", clock=5)
     assert [found.name for found in tmp_path.iterdir()] == ["other"]
 
 
@@ -497,7 +497,7 @@ def test_first_confirmation_is_refused_if_no_log_matches(j: Journal, open_journa
     with pytest.raises(ValueError, match="without_logs=True"):
         restored_journal.admin.confirm_restored(logs=destination.glob("*.log"), actor="ann", reason="restored")
     with pytest.raises(TypeError, match="without_logs"):
-        restored_journal.admin.confirm_restored(without_logs="no", actor="ann", reason="restored")  # type: ignore[arg-type]  # the mistake under test
+        restored_journal.admin.confirm_restored(without_logs="no", actor="ann", reason="restored")
 
     with pytest.raises(EffectUnresolvedError):
         accept(restored_journal, "a")

@@ -671,7 +671,7 @@ def test_resetting_unknown_stream_writes_nothing(j: Journal) -> None:
     assert j.store.reset("s") == 1
     assert (j.head(), j.store.epoch("s"), j.streams()) == (0, 1, [])
     with pytest.raises(TypeError):
-        j.store.reset(1)  # type: ignore[arg-type]  # deliberately invalid
+        j.store.reset(1)
 
 
 @pytest.mark.parametrize("stream", [None, "cart"])

@@ -93,7 +93,7 @@ def test_concurrent_calls_succeed_during_replacement(j: Journal, replace_file: C
             accept(j, ("e", number, count))
         return count
 
-    working = [BackgroundCall(lambda number=number: work(number)) for number in range(3)]  # type: ignore[misc]  # mypy cannot infer a lambda with a default
+    working = [BackgroundCall(lambda number=number: work(number)) for number in range(3)]
     for _ in range(4):
         replace_file(j)
     finished.set()

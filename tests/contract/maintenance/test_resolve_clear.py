@@ -190,7 +190,7 @@ def test_waiters_get_resolved_outcome(j: Journal) -> None:
 
 def test_resolve_during_run_effect_takes_precedence(j: Journal) -> None:
     blockers = {"a": BlockingStub("late"), "u": BlockingStub("late")}
-    owners = {key: BackgroundCall(lambda key=key: j.run_effect(key, blockers[key])) for key in blockers}  # type: ignore[misc]  # mypy cannot infer a lambda with a default
+    owners = {key: BackgroundCall(lambda key=key: j.run_effect(key, blockers[key])) for key in blockers}
     for key, outcome in (("a", Accepted("by hand", "resolve")), ("u", Uncertain())):
         blockers[key].wait_until_entered()
         j.admin.resolve(key, outcome, expected_position=position(j, key), actor="ann", reason="r")
@@ -356,7 +356,7 @@ def test_clearing_effect_running_in_other_process_raises(
 def test_clear_does_not_affect_similar_keys(j: Journal) -> None:
     keys = ["k", "k1", ("k",), ("k", 1), "x" * 600 + "1", "x" * 600 + "2"]
     for key in keys:
-        accept(j, key)  # type: ignore[arg-type]  # deliberately invalid
+        accept(j, key)
 
     j.clear_effect(("k",), reason="r")
     j.clear_effect("x" * 600 + "1", reason="r")

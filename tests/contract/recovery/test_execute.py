@@ -116,7 +116,7 @@ def test_command_runs_in_its_turn(shop: Shop, collect: Callable[..., Any]) -> No
     def step(event: Committed, action: str) -> Intent:
         return Intent(event.effect_key(action), lambda: stock_at_each_step.append(shop.stock), idempotent=False)
 
-    shop.step = step  # type: ignore[method-assign]  # records what each effect sees
+    shop.step = step
 
     settled = shop.j.recover("orders", intents=lambda event: collect(shop.intents(event)))
 
@@ -241,12 +241,12 @@ async def async_command(_tx: Transaction) -> None:
     "item, error, message",
     [
         (Execute(lambda _tx: None, name="a"), TypeError, "module-level function"),
-        (Execute(async_command, name="a"), TypeError, "plain def"),  # type: ignore[arg-type]  # the mistake
-        (Execute(note, "log", object(), name="a"), TypeError, "serializable"),  # type: ignore[arg-type]  # the mistake
-        (Execute(note, "log", name="a"), TypeError, "missing a required argument: 'text'"),  # type: ignore[arg-type]  # the mistake
+        (Execute(async_command, name="a"), TypeError, "plain def"),
+        (Execute(note, "log", object(), name="a"), TypeError, "serializable"),
+        (Execute(note, "log", name="a"), TypeError, "missing a required argument: 'text'"),
         (Execute(refuse, name=""), ValueError, "name of an Execute must not be empty"),
-        (Execute(refuse, name=7), TypeError, "name of an Execute must be a str"),  # type: ignore[arg-type]  # the mistake
-        (Execute(refuse, name="a", on_refused=[]), TypeError, "on_refused must be a function"),  # type: ignore[arg-type]  # the mistake
+        (Execute(refuse, name=7), TypeError, "name of an Execute must be a str"),
+        (Execute(refuse, name="a", on_refused=[]), TypeError, "on_refused must be a function"),
         (Execute(refuse, name="note"), ValueError, "two different commands of this event have the name 'note'"),
     ],
 )

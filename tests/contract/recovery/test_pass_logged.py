@@ -110,7 +110,7 @@ def test_invalid_pass_logged_confirms_nothing(shop: Shop) -> None:
     with pytest.raises(ValueError, match="without the old logs"):
         shop.j.admin.confirm_restored(pass_logged=True, actor="ann", reason="restored")
     with pytest.raises(TypeError, match="pass_logged"):
-        shop.j.admin.confirm_restored(logs=shop.logs, pass_logged="no", actor="ann", reason="restored")  # type: ignore[arg-type]  # the mistake under test
+        shop.j.admin.confirm_restored(logs=shop.logs, pass_logged="no", actor="ann", reason="restored")
 
     assert shop.stops_at() == "charge a"
     assert shop.sent == []

@@ -328,6 +328,6 @@ def test_mistake_raises_before_anything_is_sent_or_stored(
 @pytest.mark.invalid_input
 def test_effect_that_runs_at_most_once_cannot_be_repeated(j: Journal) -> None:
     with pytest.raises(ValueError, match="Use an Intent"):
-        j.effect("charge", run=unused(), reconcile="repeat")  # type: ignore[call-overload]  # the mistake
+        j.effect("charge", run=unused(), reconcile="repeat")
 
     assert j.head() == 0

@@ -48,7 +48,7 @@ def before_commit(monkeypatch: pytest.MonkeyPatch, number: int, action: Callable
         calls.append(None)
         if len(calls) == number:
             action()
-        return commit(*arguments)  # type: ignore[arg-type]  # passed through
+        return commit(*arguments)
 
     monkeypatch.setattr(cursor_actions, "commit", delayed)
 

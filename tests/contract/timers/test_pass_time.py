@@ -61,7 +61,7 @@ def test_async_journal_needs_the_async_form(path: Any, clock: ManualClock) -> No
         async with journal.open_async(path, create=True, clock=clock) as j:
             await j.cron("reports", "report", "30 2 * * *", "UTC", name="nightly")
             with pytest.raises(TypeError, match="pass_time_async"):
-                pass_time(j, clock, DAY)  # type: ignore[arg-type]  # the mistake under test
+                pass_time(j, clock, DAY)
             await pass_time_async(j, clock, 10 * DAY, lambda: j.recover("reports", intents=intents))
 
     asyncio.run(main())

@@ -65,12 +65,12 @@ def build(path: pathlib.Path, scale: int) -> None:
     with open_journal(path, create=True) as j:
         for index in range(12 * scale):
             j.append("orders", {"order": index, "text": "o" * 40}, op_id=f"order-{index}", actor="ann")
-            j.effect(("mail", index), run=lambda index=index: f"m-{index}", reconcile=never)  # type: ignore[misc]  # mypy cannot infer a default
+            j.effect(("mail", index), run=lambda index=index: f"m-{index}", reconcile=never)
         j.append("large", "x" * 6_000, op_id="large")
         j.append_all("bulk", [(f"{index}", "y" * 300) for index in range(10)])
         for index in range(4):
             j.run_effect(f"charge-{index}", lambda: {"receipt": 1})
-            j.step(("plan", index), lambda index=index: [index])  # type: ignore[misc]  # as above
+            j.step(("plan", index), lambda index=index: [index])
         for key, error in (("open", ValueError("500")), ("rejected", NotPerformed("no"))):
             with contextlib.suppress(EffectUnresolvedError, EffectFailedError):
                 j.effect(key, run=raising(error), reconcile=never)
@@ -92,12 +92,12 @@ def queries(j: Journal) -> dict[str, Callable[[], Iterable[Any]]]:
         "cursor": lambda: [j.cursor("reader")],
     }
     for stream in ("orders", "large", "bulk"):
-        by_name[f"read {stream}"] = lambda stream=stream: j.read(stream)  # type: ignore[misc]  # mypy cannot infer a default
+        by_name[f"read {stream}"] = lambda stream=stream: j.read(stream)
     for key in [*(("mail", index) for index in (0, 5, 11)), "charge-0", "charge-3", "open", "rejected"]:
-        by_name[f"record {key}"] = lambda key=key: [j.get_effect(key)]  # type: ignore[misc]  # as above
-        by_name[f"history {key}"] = lambda key=key: j.store.history(key)  # type: ignore[misc]  # as above
+        by_name[f"record {key}"] = lambda key=key: [j.get_effect(key)]
+        by_name[f"history {key}"] = lambda key=key: j.store.history(key)
     for index in (0, 5, 11):
-        by_name[f"effect {index}"] = lambda index=index: [j.effect(("mail", index), run=never, reconcile=never)]  # type: ignore[misc]  # as above
+        by_name[f"effect {index}"] = lambda index=index: [j.effect(("mail", index), run=never, reconcile=never)]
     by_name["run_effect"] = lambda: [j.run_effect("charge-1", never)]
     by_name["step"] = lambda: [j.step(("plan", 2), never)]
     return by_name

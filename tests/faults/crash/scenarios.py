@@ -190,7 +190,7 @@ def clear(workspace: Workspace, injector: CrashInjector) -> None:
 
 def prune(workspace: Workspace, injector: CrashInjector) -> None:
     # Prune one effect per transaction, so that crashes also fall between transactions.
-    pruning.PRUNE_KEYS_MAX = 1  # type: ignore[misc]  # child process only
+    pruning.PRUNE_KEYS_MAX = 1
     with workspace.open() as j, injector.armed():
         j.store.prune_effects(
             older_than=timedelta(0), keep=lambda record: str(record.key[1]).startswith("authoritative")

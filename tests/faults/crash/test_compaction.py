@@ -102,7 +102,7 @@ def prepare(workspace: Workspace, name: str) -> None:
 
 
 def act(name: str, workspace: Workspace, injector: CrashInjector) -> None:
-    compaction.DROP_RECORDS_MAX = DROPPED_AT_ONCE  # type: ignore[misc]  # child process only
+    compaction.DROP_RECORDS_MAX = DROPPED_AT_ONCE
     with workspace.open() as j, injector.armed():
         CASES[name].act(j)
 
@@ -205,7 +205,7 @@ def test_compact_and_reset_are_atomic_at_every_crash_point(
 
 def compact_on_signal(workspace: Workspace, streams: list[str]) -> list[int]:
     """Wait for the parent, then compact the streams in small steps. Return each new floor."""
-    compaction.DROP_RECORDS_MAX = 7  # type: ignore[misc]  # child process only
+    compaction.DROP_RECORDS_MAX = 7
     with workspace.open() as j:
         send_to_parent("open")
         receive_from_parent()

@@ -175,7 +175,7 @@ def write_to_readonly(path: pathlib.Path) -> list[str]:
     raised = []
     for options in ({"readonly": True}, {}):
         try:
-            with journal.open(path, create=True, **options) as j:  # type: ignore[arg-type]  # the options vary
+            with journal.open(path, create=True, **options) as j:
                 raised.append(f"opened with {[c.op_id for c in j.read()]}")
                 j.append("s", 2, op_id="2")
         except (journal.JournalError, OSError) as error:

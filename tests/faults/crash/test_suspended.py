@@ -345,7 +345,7 @@ def read_and_suspend(workspace: Workspace) -> list[str]:
         assert read(*arguments) == value, "the snapshot changed"
         return value
 
-    Snapshot.read_operations = slow_read  # type: ignore[method-assign, assignment]  # child process only
+    Snapshot.read_operations = slow_read
     with workspace.open() as j, pauser.armed():
         return [committed.op_id for committed in j.read()]
 

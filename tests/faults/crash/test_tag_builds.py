@@ -76,7 +76,7 @@ def crashing_at(j: Journal, point: int) -> Iterator[None]:
 
 
 def build(location: str, tag: Tag[Registered], point: int) -> None:
-    building._BUILD_EVENTS = PAGE_EVENTS  # type: ignore[misc]  # child process only
+    building._BUILD_EVENTS = PAGE_EVENTS
     with journal.open(location, create=True, events=Registered, tags=[tag]) as j, crashing_at(j, point):
         list(j.read(tag("ann")))
 

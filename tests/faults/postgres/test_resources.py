@@ -69,7 +69,7 @@ def test_journal_is_created_and_marked_without_standard_conforming_strings(
     sql(cluster.url, "ALTER DATABASE postgres SET standard_conforming_strings = off")
     j = open_journal(f"{cluster.url}?schema=new")
 
-    j._store.mark_restored()  # type: ignore[attr-defined]  # only this store has it
+    j._store.mark_restored()
 
     assert j.admin.restored() is not None
 

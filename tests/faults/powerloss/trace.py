@@ -205,7 +205,7 @@ class _Reader:
         return path == self._root or path.startswith(f"{self._root}/")
 
     def _open(self, arguments: str, descriptor: int) -> list[Action]:
-        path = _text(_STRING.search(arguments)[1])  # type: ignore[index]  # openat always has a path
+        path = _text(_STRING.search(arguments)[1])
         self._offsets.pop(descriptor, None)
         self._synced.discard(descriptor)
         if "O_DSYNC" in arguments or "O_SYNC" in arguments:

@@ -216,17 +216,17 @@ class Loop(asyncio.SelectorEventLoop):
         if self not in self._scheduler.ready:
             self._scheduler.ready.append(self)
 
-    def call_at(self, when: float, callback: Any, *args: Any, context: Any = None) -> Any:  # type: ignore[override]  # untyped
+    def call_at(self, when: float, callback: Any, *args: Any, context: Any = None) -> Any:
         timer = super().call_at(when, callback, *args, context=context)
         if self._scheduler.has_timers:
             self._timers.append(timer)
         return timer
 
-    def call_soon(self, callback: Any, *args: Any, context: Any = None) -> Any:  # type: ignore[override]  # untyped
+    def call_soon(self, callback: Any, *args: Any, context: Any = None) -> Any:
         self.wake()
         return super().call_soon(callback, *args, context=context)
 
-    call_soon_threadsafe = call_soon  # type: ignore[assignment]  # untyped
+    call_soon_threadsafe = call_soon
 
     def default_exception_handler(self, context: dict[str, Any]) -> None:
         self._scheduler.check(isinstance(context.get("exception"), Boom | NotPerformed), "unhandled error", context)

@@ -26,7 +26,7 @@ class LossyClient(stripe.RequestsClient):
         response = super().request(method, url, *arguments, **options)
         if method == "post" and not self.has_lost_response:
             self.has_lost_response = True
-            raise stripe.APIConnectionError("the connection was reset")  # type: ignore[no-untyped-call]  # the SDK's
+            raise stripe.APIConnectionError("the connection was reset")
         return response
 
 

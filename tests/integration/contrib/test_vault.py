@@ -114,7 +114,7 @@ def test_invalid_subject_is_refused_and_cannot_reach_the_check_row(vault: Vault,
 
 def test_text_of_another_type_is_refused_without_being_quoted(vault: Vault) -> None:
     with pytest.raises(TypeError, match="str, not bytes") as raised:
-        vault.seal("ann", ADDRESS.encode())  # type: ignore[arg-type]  # the mistake under test
+        vault.seal("ann", ADDRESS.encode())
 
     assert ADDRESS not in str(raised.value)
 
@@ -122,7 +122,7 @@ def test_text_of_another_type_is_refused_without_being_quoted(vault: Vault) -> N
 def test_invalid_arguments_are_refused_without_quoting_a_key() -> None:
     engine = sa.create_engine("sqlite://")
     with pytest.raises(TypeError, match="create_engine"):
-        Vault("sqlite://", [OLD_KEY])  # type: ignore[arg-type]  # the mistake under test
+        Vault("sqlite://", [OLD_KEY])
     with pytest.raises(TypeError, match=r"Pass \[key\]"):
         Vault(engine, OLD_KEY.decode())
     with pytest.raises(ValueError, match="is empty"):

@@ -40,7 +40,7 @@ class FakeStripe:
         record.status = "failed" if self.is_declining else "succeeded"
         self.charges.append(record)  # Stripe lists declined charges too.
         if self.is_declining:
-            raise stripe.CardError("declined", param=None, code="card_declined")  # type: ignore[no-untyped-call]
+            raise stripe.CardError("declined", param=None, code="card_declined")
 
     def _refund(self, record: SimpleNamespace) -> None:
         assert record.charge in self.payments(), f"there is nothing to refund for {record.charge}"

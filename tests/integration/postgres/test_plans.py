@@ -220,7 +220,7 @@ def test_calls_read_few_rows_on_old_and_new_connections(meter: Meter, prepare: C
                 measure_reads(j, meter)
                 measure_writes(j, meter)
             with meter.measure("mark as restored"):
-                old._store.mark_restored()  # type: ignore[attr-defined]  # only this store has it
+                old._store.mark_restored()
 
     assert meter.excessive == {}
 

@@ -294,7 +294,7 @@ def test_exception_while_an_effect_is_uncertain_raises() -> None:
     def scenario(path: str) -> None:
         with journal.open(path) as j:
             charge = j.effect(KEY, run=lambda: provider.deliver(KEY), reconcile=lambda: provider.find(KEY))
-            assert charge.proof  # type: ignore[union-attr]  # the bug under test
+            assert charge.proof
 
     with pytest.raises(RuntimeError, match=r"(?s)after crash 1 .* no attribute 'proof'.*call `sys.exit`"):
         crash_points(scenario, provider, points_max=1)

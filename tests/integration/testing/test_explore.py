@@ -614,7 +614,7 @@ def jump_past_a_timer(j: Journal, work: Work, intents: Any) -> None:
         (lambda j, work, intents: work(charging()), AssertionError, "missing 1 required positional argument"),
         (lambda j, work, intents: work(lambda _: None), AssertionError, "return an empty list"),
         (lambda j, work, intents: work(lambda _: ["charge"]), AssertionError, "Intent or Execute objects, not str"),
-        (lambda j, work, intents: work(lambda _: [Intent("a", "ch_1")]), AssertionError, "run must be a function"),  # type: ignore[arg-type]
+        (lambda j, work, intents: work(lambda _: [Intent("a", "ch_1")]), AssertionError, "run must be a function"),
     ],
 )
 def test_mistake_in_the_scenario_gets_advice(use: Any, error: type[Exception], advice: str) -> None:

@@ -95,7 +95,7 @@ def instrument_steps(injector: CrashInjector) -> None:
 def instrument_tasks(injector: CrashInjector) -> None:
     """Report the same points as `instrument_steps`, using `AsyncJournal`."""
     instrument_steps(injector)
-    Workspace.open = open_async_adapter  # type: ignore[method-assign, assignment]  # child process only
+    Workspace.open = open_async_adapter
 
 
 def open_async_adapter(workspace: Workspace, **options: Any) -> Any:
@@ -126,8 +126,8 @@ def instrument_commits(injector: CrashInjector) -> None:
         commit(*arguments, **options)
         injector.reach("after the transaction")
 
-    Environment.run = instrumented_run  # type: ignore[method-assign, assignment]  # child process only
-    LmdbStore._commit = instrumented_commit  # type: ignore[method-assign]  # child process only
+    Environment.run = instrumented_run
+    LmdbStore._commit = instrumented_commit
     around(GroupCommit, "commit", injector, lambda *arguments: "group commit")
 
 

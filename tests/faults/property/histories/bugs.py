@@ -18,7 +18,7 @@ def stale_guard(opened: Any) -> None:
                 write.guards = {key: guard for key, guard in write.guards.items() if guard > EMPTY_STREAM}
         commit(group, writes, since)
 
-    GroupCommit.commit = check_and_commit  # type: ignore[method-assign, assignment]  # child process only
+    GroupCommit.commit = check_and_commit
 
 
 def stale_state(opened: Any) -> None:

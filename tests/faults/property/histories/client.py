@@ -131,7 +131,7 @@ def follow(opened: Any, role: Role, file: Path, after: int) -> None:
 
 def serve(location: Any, role: Role, file: Path, after: int, bug: Bug | None) -> None:
     """Run a round for each message, which has its streams and the point around a commit at which to crash."""
-    state_cache.STATES_MAX = role.cached_states  # type: ignore[misc]  # child process only
+    state_cache.STATES_MAX = role.cached_states
     api: Any = AsyncFacade() if role.is_async else journal
     with api.open(location, create=True, events=Event, state=role.reducer) as opened:
         if bug:
