@@ -54,7 +54,7 @@ def run(steps: Steps) -> bool:
 def writer_error(location: str, process: str = "another process", more_advice: str = "") -> JournalBusyError:
     """Return the error for an upgrade that a writer is in the way of."""
     reason = f"it has to be upgraded for this release, but {process} has it open for writing"
-    advice = "stop that process and every other one that runs an earlier release of effect-journal, then retry"
+    advice = "stop that process and every other one that writes to it, then retry"
     return JournalBusyError(location, None, reason, f"{advice}. {more_advice}" if more_advice else advice)
 
 

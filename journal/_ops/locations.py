@@ -164,7 +164,7 @@ def move(
 
 
 def migrate(path: str | os.PathLike[str]) -> bool:
-    """Check the format of an existing journal and raise its level. Return whether older SQL routines were replaced."""
+    """Check the format of an existing journal, and upgrade it if it's old. Return whether it was."""
     if is_postgres_url(path):
         return bool(import_postgres("migration").migrate(path))
     directory = check_directory(path)
@@ -172,7 +172,7 @@ def migrate(path: str | os.PathLike[str]) -> bool:
         level = store.header.level
     if level < LEVEL:
         raise_level(directory)
-    return False
+    return level < LEVEL
 
 
 def _endpoint(path: str | os.PathLike[str], *, readonly: bool = False) -> contextlib.closing[Any]:

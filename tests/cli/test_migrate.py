@@ -113,7 +113,7 @@ def test_migrate_does_not_create_a_journal(new_journal_location: Callable[[], st
     with pytest.raises(FileNotFoundError):
         journal.open(location)
     assert run(*advised_command(refused.output, location)).exit_code == 0
-    assert "already has format 8" in run("store", "migrate", location).output
+    assert "is already up to date" in run("store", "migrate", location).output
 
 
 @pytest.mark.not_on("win32", reason="Windows has no mirror")

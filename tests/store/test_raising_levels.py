@@ -24,15 +24,15 @@ from journal._backends.lmdb import format, levels, owners, store
 from journal._backends.lmdb.mirror import control
 
 for module in format, levels, owners, store, control:
-    module.LEVEL = 2
+    module.LEVEL = 3
 
 if location.startswith("postgresql:"):
     from journal._backends.postgres import owners, schema
 
-    owners.LEVEL = schema.LEVEL = 2
+    owners.LEVEL = schema.LEVEL = 3
 """
 
-STOP = "Stop that process and every other one that runs an earlier release"
+STOP = "Stop that process and every other one that writes to it"
 
 pytestmark = pytest.mark.slow
 
@@ -97,7 +97,7 @@ def test_migration_is_refused_until_the_earlier_release_has_ended(
         old.close()
     else:
         old.run("j.close()")
-    migrate(location)
+    assert "was upgraded" in run("store", "migrate", location).output
 
     assert level_of(location) == LEVEL
 
