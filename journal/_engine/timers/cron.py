@@ -267,9 +267,10 @@ def _zone(name: str) -> tzinfo:
 
 def _check_timezone(timezone: object) -> str:
     name = check_name(timezone, "timezone", _TEXT_BYTES_MAX)
+    zoneinfo = import_late("zoneinfo")
     try:
-        _zone(name)
-    except (KeyError, ValueError, OSError):  # ZoneInfoNotFoundError is a KeyError.
+        zoneinfo.ZoneInfo(name)
+    except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):
         raise ValueError(
             f"unknown time zone {name!r}. Use an IANA name, such as 'Europe/Berlin' or 'UTC'. "
             "If the name is right, this machine lacks the time zone database: pip install tzdata"

@@ -58,7 +58,7 @@ class Forecast:
             return Consequence("It will not be sent.")
 
         event = consumed_event(self._store, effect.record.key, self._indexes)
-        if event is None and effect.holds_event:
+        if event is None and effect.blocks_event:
             is_sent, when = True, "by the next recover() that starts before its event, so do not compact that event"
         elif event is None:
             is_sent, when = False, "until the application makes a new call with its key"

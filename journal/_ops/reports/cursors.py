@@ -210,8 +210,8 @@ class _Diagnosis(msgspec.Struct, frozen=True):
         poll = self.waiting.first_polls.get(status.position or 0)
         if poll is None:
             return status
-        held_back = (each.first_waiting for each in self.waiting.saved.open_circuits if each.first_waiting)
-        if troubled := self._first_readable(sorted({*self.waiting.first_failures, *held_back})):
+        behind_circuits = (each.first_waiting for each in self.waiting.saved.open_circuits if each.first_waiting)
+        if troubled := self._first_readable(sorted({*self.waiting.first_failures, *behind_circuits})):
             return self._at(status, troubled)
         return replace(status, lag_seconds=self._seconds_since(poll.retry_at))  # The poll itself may never return.
 
@@ -249,13 +249,13 @@ class _Diagnosis(msgspec.Struct, frozen=True):
         # Don't go by the age of a failed event, for which its own `Retry` decides. It may be an old dead tenant's,
         # for example, which says nothing about a provider that has been down for a second.
         has_waited_long = any(
-            self._seconds_held_back(each, outages) >= STUCK_SECONDS
+            self._seconds_waiting(each, outages) >= STUCK_SECONDS
             for each in self.waiting.saved.open_circuits
             if each.first_waiting and (each.is_at_limit or each.first_waiting == oldest.position)
         )
         return replace(found, reason=found.reason or "circuit-open", is_stuck=found.is_stuck or has_waited_long)
 
-    def _seconds_held_back(self, circuit: records.CircuitRow, outages: Outages) -> float:
+    def _seconds_waiting(self, circuit: records.CircuitRow, outages: Outages) -> float:
         """Return how long a circuit's first event has waited. It may have polled for hours before the outage began."""
         age = self._age(self._read_event(circuit.first_waiting))
         since = outages.failing_since(circuit.provider, self.effects)

@@ -34,7 +34,7 @@ from journal._base.support.times import to_datetime
 from journal._engine.commands.execution import read_event_rows
 from journal._engine.consumers.progress import deferred
 from journal._engine.consumers.progress.ownership import live_owner
-from journal._engine.consumers.repairs.cursor_actions import Indexes, holds_event, read_index
+from journal._engine.consumers.repairs.cursor_actions import Indexes, blocks_event, read_index
 from journal._engine.consumers.repairs.resolutions import is_event_wanted
 from journal._engine.effects.duplicates import read_duplicates
 from journal._engine.effects.ledger import (
@@ -193,7 +193,7 @@ def can_pass_logged(store: Store, restore: RestoredRow | None, uncertain: list[R
         return False
     logged = [state for state in uncertain if is_logged_success(state.record)]
     uncovered = [state for state in logged if state.record.event_position > restore.passes_logged_through]
-    return any(holds_event(store, state.record) for state in uncovered)
+    return any(blocks_event(store, state.record) for state in uncovered)
 
 
 def _will_settle(entry: StoredEffectEvent, awaited: _Awaited, now: int) -> bool:
@@ -288,7 +288,7 @@ def effect_detail(store: Store, state: Row, indexes: Indexes | None = None) -> E
         cause=cause,
         group=_group_id(state.record, cause),
         idempotency_key=idempotency_key(store.journal_id, state.record.key),
-        holds_event=holds_event(store, state.record, indexes),
+        blocks_event=blocks_event(store, state.record, indexes),
         is_found=is_found(state.record),
         is_found_after_failure=is_found_after_failure(state.record),
         silent_owner=f"{state.record.owner:016x}" if silent else None,

@@ -57,7 +57,7 @@ def first_crash(
 ) -> records.StoredEffectEvent | None:
     """Return the first effect of an unread event that keeps ending the processes of a consumer."""
     ahead = [each for each in effects if each.consumer == name and each.event_position > row.cursor]
-    found = [each for each in ahead if crashes.is_crashing(reader, each) and cursor_actions.holds_event(reader, each)]
+    found = [each for each in ahead if crashes.is_crashing(reader, each) and cursor_actions.blocks_event(reader, each)]
     return min(found, key=attrgetter("event_position"), default=None)
 
 

@@ -32,7 +32,7 @@ from journal._base.primitives.requests import Context, Read, Steps
 from journal._base.primitives.validation import check_stream
 from journal._base.storage import Conflict, Decision, Reader, Row, Write, checked, scan_all
 from journal._engine.consumers.progress import deferred
-from journal._engine.consumers.repairs.cursor_actions import Indexes, erase_reasons, holds_event, read_index
+from journal._engine.consumers.repairs.cursor_actions import Indexes, blocks_event, erase_reasons, read_index
 from journal._engine.effects import ledger
 from journal._engine.log.cursors import read_cursors
 from journal._engine.log.outbox_entries import entry_of
@@ -58,7 +58,7 @@ def erase_effect(ctx: Context, key: Any) -> Steps[int]:
             raise EffectConflictError(key, "it has no record to erase. Check the key")
         state = ledger.read_effect(plan.reader, encoded_key)
         is_retryable = state and dependents.is_left_to_cursor(state.record) and not ledger.is_final(state.record)
-        if state and is_retryable and holds_event(plan.reader, state.record):
+        if state and is_retryable and blocks_event(plan.reader, state.record):
             raise EffectConflictError(key, "its consumer is still retrying it. Let it finish, or park its event")
 
     count = yield from _apply(_Plan(ctx), build)

@@ -139,7 +139,7 @@ class Checkpoints:
         # This can take long, so it runs before the lock is taken, while the old version keeps the tables current.
         yield from self._check_events(check_not_stopping)
 
-        def hold_events() -> object:
+        def keep_events() -> object:
             return self._run(self._rewind(0, needs_events=True))
 
         yield Callback(self._transaction(Tables.install), ())
@@ -149,7 +149,7 @@ class Checkpoints:
                 "Make connect open the same database each time, which SQLite's ':memory:' doesn't. "
                 "On PostgreSQL, its connections must also have the same search_path."
             )
-        reset = self._transaction(lambda tables: tables.reset(force=reason == "rebuild", before_commit=hold_events))
+        reset = self._transaction(lambda tables: tables.reset(force=reason == "rebuild", before_commit=keep_events))
         has_reset = yield Callback(reset, ())
         if has_reset and cursor is not None:
             fields = {"consumer": name, "cursor": cursor.cursor, "reason": reason}

@@ -14,6 +14,7 @@ from functools import partial
 
 from journal._base import storage
 from journal._base.primitives.requests import Read, Steps
+from journal._base.support.causes import exception_chain
 from journal._engine.consumers.progress import failures
 from journal._engine.log.reading import Scan
 from journal._engine.log.schemas import Schema
@@ -26,16 +27,13 @@ def find_unreadable(schema: Schema, cause: Stop | Exception) -> Steps[int]:
 
     That may be a later event than the one that has failed, for example if `intents` or an effect loads its stream.
     """
-    error = failures.error_of(cause)
-    seen = []
-    while error is not None and error not in seen:
+    failure = failures.error_of(cause)
+    for error in [] if failure is None else exception_chain(failure, with_context=False):
         if isinstance(error, InvalidOperationError) and error.position is not None:
             # The error could be about a reducer, a step or another journal. Every standby would then be able to decode
             # the event at that position, and they would pass the cursor around instead of backing off.
             is_readable = yield from Read(partial(can_decode, schema, error.position), is_long=True)
             return 0 if is_readable else error.position
-        seen.append(error)
-        error = error.__cause__
     return 0
 
 

@@ -191,7 +191,7 @@ def first_parked(reader: storage.Reader, name: str, stream: str) -> int | None:
     return next((position for position, last in parked.items() if last.stream == stream), None)
 
 
-def holds_event(reader: storage.Reader, entry: StoredEffectEvent, indexes: Indexes | None = None) -> bool:
+def blocks_event(reader: storage.Reader, entry: StoredEffectEvent, indexes: Indexes | None = None) -> bool:
     """Return whether an effect blocks its event, or a queued retry of that event."""
     if entry.phase is ACCEPTED or not entry.event_position:
         return False

@@ -55,7 +55,7 @@ def tell_consumer(
         return storage.Write()
     # The consumer's own `on_unresolved` may resolve the effect before each attempt. If that woke the consumer, its
     # round would restart each time, and it would retry in a tight loop without any backoff.
-    will_retry = not ledger.is_final(before) and cursor_actions.holds_event(reader, before, indexes)
+    will_retry = not ledger.is_final(before) and cursor_actions.blocks_event(reader, before, indexes)
     failed = deferred.read_failure(reader, name, row, resolution.event_position)
     is_in_delay = resolution.at < (failed.retry_at if failed else row.active_at)
     is_settled = ledger.is_final(resolution)
