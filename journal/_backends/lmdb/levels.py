@@ -26,7 +26,7 @@ def save(snapshot: Snapshot, level: int, *, has_mirror: bool) -> None:
 
 
 @dataclass
-class Upgrade:
+class LmdbUpgrade:
     """Implements `upgrade.Steps` inside a write transaction.
 
     A process that opens the journal after we have checked the locks finds the changed header at its first commit,
