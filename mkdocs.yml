@@ -67,10 +67,9 @@ plugins:
       sections:
         # A page keeps its first place if a later pattern matches it too.
         Guides:
-          - readme.md: The problem that the library solves, and a quick start  # looks.py generates this page.
-          - guides/service.md: Everything else that you need for a production service
-          - start/recover.md
-          - start/state.md
+          - index.md: The problem that the library solves, and a quick start
+          - guides/service.md: A production service to copy
+          - start/tutorial.md
           - start/*.md
           - guides/*.md
           - examples/*.md
@@ -96,34 +95,28 @@ markdown_extensions:
         - name: mermaid
           class: mermaid
           format: !!python/name:pymdownx.superfences.fence_code_format
-# The internals are for contributors. The home page and CONTRIBUTING.md link to them.
+# The internals are for contributors. The README and CONTRIBUTING.md link to the tour.
 not_in_nav: |
   /internals/
 nav:
   - Getting started:
-      - Overview: index.md
-      - start/recover.md
-      - start/state.md
-      - start/server.md
+      - Overview: index.md  # looks.py makes this page from the README.
+      - start/tutorial.md
       - start/concepts.md
       - start/comparison.md
-  - Guides:
       - guides/service.md
+      - examples/index.md
+  - Guides:
       - guides/commands.md
       - guides/effects.md
+      - guides/failures.md
       - guides/consumers.md
       - guides/sagas.md
       - guides/timers.md
-      - guides/fan-out.md
-      - guides/slow-effects.md
-      - guides/unique-values.md
       - guides/read-models.md
       - guides/testing.md
       - guides/schema-evolution.md
       - guides/import.md
-      - Complete examples:
-          - examples/tickets.md
-          - examples/billing.md
   - Integrations:
       - integrations/web.md
       - integrations/django.md
@@ -132,21 +125,19 @@ nav:
       - integrations/webhooks.md
       - integrations/broker.md
       - integrations/engines.md
-      - integrations/tracing.md
   - Production:
-      - operate/deploy.md
       - operate/checklist.md
+      - operate/deploy.md
       - operate/postgres.md
       - operate/shard.md
       - operate/security.md
-      - operate/monitor.md
       - operate/logs.md
+      - operate/monitor.md
       - operate/troubleshooting.md
-      - operate/mirror.md
       - operate/back-up.md
       - operate/restore.md
       - operate/retention.md
-      - operate/upgrade.md
+      - operate/personal-data.md
   - Reference:
       - Python API:
           - Overview: api/index.md
@@ -165,8 +156,7 @@ nav:
       - reference/errors.md
       - reference/observability.md
       - reference/guarantees.md
-      - reference/hazards.md
+      - reference/compatibility.md
       - reference/limits.md
       - reference/glossary.md
       - reference/benchmarks.md
-      - reference/design.md

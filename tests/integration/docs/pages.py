@@ -39,7 +39,7 @@ PAGES = [
     *sorted((ROOT / "docs").rglob("*.md")),
 ]
 EARLIER_PAGES = {
-    ROOT / "docs/start/state.md": ROOT / "docs/start/recover.md",
+    ROOT / "docs/start/state.md": ROOT / "docs/start/tutorial.md",
     ROOT / "docs/start/server.md": ROOT / "docs/start/state.md",
     ROOT / "docs/guides/commands.md": ROOT / "docs/start/state.md",
     ROOT / "docs/guides/sagas.md": ROOT / "docs/guides/service.md",

@@ -14,7 +14,7 @@ import pytest
 from tests.integration.docs.pages import ROOT, read_blocks, write_earlier_files, write_files
 
 PAGES = [
-    "start/recover",
+    "start/tutorial",
     "start/state",
     "start/server",
     "guides/service",
