@@ -29,11 +29,8 @@ def release_timers(
 ) -> None:
     """Let held timers fire, after you have checked the clock.
 
-    The journal holds timers that are over a week late, because a clock that is far ahead would look the same. This
-    command releases the timers that are held now, and your service then fires them. If the service goes on to set a
-    timer that is just as late, such as the next renewal, that one is held again.
-
-    The command also rebuilds the queue of timers if `journal status` reports it as damaged.
+    The journal holds timers that are over a week late. If one of the released timers leads to another that is just as
+    late, such as the next renewal, that one is held again. The command also rebuilds a damaged timer queue.
     """
     with change_options.open_admin(path, log) as admin:
         count = admin.release_timers(actor=actor, reason=reason)
@@ -62,11 +59,8 @@ def cancel_timer(
 ) -> None:
     """Cancel a timer, so that its event is never appended.
 
-    To list a stream's timers, pass the stream to `journal show`. If the cancelled timer was blocking others that are
-    due, they fire next.
-
-    For a cron timer, its ID cancels only the pending run. Its name ends the timer, until your service declares it
-    again.
+    To list a stream's timers, pass the stream to `journal show`. A cron timer's ID cancels only the pending run,
+    whereas its name ends the timer until your service declares it again.
 
     Exits with 1 if there is no such timer, for example because it has just fired.
     """
