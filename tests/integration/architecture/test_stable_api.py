@@ -1,4 +1,4 @@
-"""Version 1.x keeps what docs/reference/guarantees.md names, as stable_api.txt lists it.
+"""Version 1.x keeps what docs/reference/compatibility.md names, as stable_api.txt lists it.
 
 After an addition, run `python -m tests.support.stable_api`. A line of that file must never disappear, and may change
 only to gain an optional parameter that moves no positional one, or a last column of a view.
@@ -32,9 +32,9 @@ def last_part(name: str) -> str:
 
 
 def names_in_the_table() -> set[str]:
-    """Return the last part of each name that the table of the guarantees promises, without its exceptions."""
-    page = (ROOT / "docs/reference/guarantees.md").read_text(encoding="utf-8")
-    section = page.split("### Stable names\n")[1].split("\n#")[0]
+    """Return the last part of each name that the table of stable names promises, without its exceptions."""
+    page = (ROOT / "docs/reference/compatibility.md").read_text(encoding="utf-8")
+    section = page.split("## Stable names\n")[1].split("\n#")[0]
     cells = [" ".join(line.split("|")[1:3]) for line in section.splitlines() if line.startswith("|")]
     return {last_part(name) for name in re.findall(r"`([\w. ]+)`", " ".join(cells))}
 
@@ -79,7 +79,7 @@ def test_api_equals_the_stored_list() -> None:
     assert stable_api.describe() == STORED
 
 
-def test_table_of_the_guarantees_promises_only_names_in_the_stored_list() -> None:
+def test_table_of_stable_names_promises_only_names_in_the_stored_list() -> None:
     others = {line.split("(")[0].removeprefix("command journal ") for line in STORED if not line.startswith("journal.")}
     stored = {last_part(name) for name in STABLE} | others | {name.rpartition(" ")[2] for name in others}
     modules = {"errors", "contrib", "testing"}
@@ -87,7 +87,7 @@ def test_table_of_the_guarantees_promises_only_names_in_the_stored_list() -> Non
     assert names_in_the_table() - stored == modules
 
 
-def test_table_of_the_guarantees_has_every_name_that_was_chosen_for_the_stored_list() -> None:
+def test_table_of_stable_names_has_every_name_that_was_chosen_for_the_stored_list() -> None:
     objects = stable_api.FUNCTIONS_AND_TYPES + stable_api.CONSTRUCTED + stable_api.RECEIVED
     members = [*stable_api.PARTLY_STABLE.values(), *stable_api.MORE_ERROR_ATTRIBUTES.values()]
     chosen = {last_part(name).removesuffix("_async") for name in objects}
