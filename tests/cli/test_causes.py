@@ -46,6 +46,7 @@ def fail_events(j: journal.Journal, errors: dict[str, str], *, is_permanent: boo
 
 @pytest.mark.slow
 def test_incident_with_four_causes_is_cleared_by_the_printed_commands(tmp_path: Path) -> None:
+    """If different causes shared a group, resending it would duplicate the effects that were delivered."""
     shop = Checkout(tmp_path)
     shop.cause_incident()
     with journal.open(shop.location) as j, pytest.raises(ValueError, match="needs the outcome NotPerformed"):

@@ -40,6 +40,7 @@ class SoftTimeLimitError(Exception):
 def test_append_interrupted_at_any_line_is_atomic(
     tmp_path: Path, module: ModuleType, error: type[BaseException]
 ) -> None:
+    """An interrupt must not leave a lock held, an event unindexed, or the thread locked out of its journals."""
     op_ids = map(str, itertools.count())
     counter = Reducer(initial=int, apply=lambda state, _: state + 1, type=int, snapshot_every=7)
     with journal.open(tmp_path / "j", create=True, state=counter, validate=lambda operation, state: None) as j:
@@ -103,6 +104,7 @@ WITHIN: dict[str, Callable[[Any, Callable[[], Any]], object]] = {
 
 @pytest.mark.parametrize("within", WITHIN)
 def test_reentrant_call_from_signal_handler_raises(tmp_path: Path, within: str) -> None:
+    """A commit, a close or a wait for an effect would deadlock in a signal handler."""
     release, handled = threading.Event(), []
 
     def slow() -> str:

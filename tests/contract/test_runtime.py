@@ -100,6 +100,7 @@ def test_other_async_library_gets_a_clear_error() -> None:
 
 
 def test_engine_does_not_inspect_frames() -> None:
+    """Listing the frames of threads can deadlock with garbage collection on CPython 3.11."""
     sources = Path(journal.__file__).parent.glob("_*/**/*.py")
 
     readers = [path.name for path in sources if re.search(rb"_current_frames|_getframe|tb_frame", path.read_bytes())]

@@ -240,6 +240,7 @@ def test_cancelled_resolve_and_clear_are_atomic(scenario: Scenario) -> None:
 
 
 def test_cancelled_recovery_is_recorded_consistently_with_provider(scenario: Scenario, deliveries: DeliveryLog) -> None:
+    """Shutting the loop down must not drop an outcome that shares a commit with the next intent."""
     as_list = scenario.is_late != deliveries.is_plain
 
     async def append(a: AsyncJournal, name: str) -> None:

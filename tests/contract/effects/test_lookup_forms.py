@@ -75,6 +75,7 @@ LACKING_THE_ORDER: dict[str, Callable[[Bank], Any]] = {
 
 @pytest.mark.parametrize("form", COMPLETE)
 def test_lookup_finds_the_charge(j: Journal, form: str) -> None:
+    """A lookup that gets the signal in place of its order finds nothing, and the card is charged twice."""
     bank = Bank()
     lookup = COMPLETE[form](bank)
     with pytest.raises(EffectUnresolvedError):

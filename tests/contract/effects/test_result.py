@@ -109,6 +109,7 @@ WITHOUT_RESULT: dict[str, list[Step]] = {
 
 @pytest.mark.parametrize("state", WITHOUT_RESULT)
 def test_effect_that_may_have_happened_or_may_still_happen_is_unresolved(j: Journal, state: str) -> None:
+    """Otherwise, a cancellation leaves a machine running if a permanent failure follows a timeout."""
     for step in WITHOUT_RESULT[state]:
         step(j)
 

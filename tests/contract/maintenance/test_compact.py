@@ -124,6 +124,7 @@ def test_compact_does_not_affect_other_streams(j: Journal) -> None:
 
 
 def test_each_stream_recovers_from_its_own_floor(j: Journal) -> None:
+    """Following the advice for a compacted cursor must not skip the events of other streams."""
     fill(j, 1, "returns")
     fill(j, 3, "orders")
     j.store.compact("orders", j.head())

@@ -82,6 +82,7 @@ def test_effect_that_did_not_happen_or_is_running_is_not_orphaned(j: Journal, or
 
 
 def test_policy_is_asked_after_the_previous_outcome(j: Journal) -> None:
+    """A policy that is called too early lets recovery run an effect that it should skip."""
     j.append("orders", 8, op_id="order-8")
     run = Stub("id")
 

@@ -576,6 +576,8 @@ def test_lost_correction_of_a_result_holds_nothing_and_can_be_repeated_before_th
 
 @pytest.mark.parametrize("decision", ["resend", "timer cancellation", "erasure", "reset"])
 def test_lost_decision_needs_the_name_of_its_stream(service: Service, decision: str) -> None:
+    """A restore must not silently undo an operator's resend of a payout or cancellation of a timer."""
+
     def decide() -> None:
         service.j.append("other", "something", op_id="1")
         match decision:

@@ -14,7 +14,7 @@ from tests.support.browser import chromium, find_chromium, serve
 
 pytestmark = pytest.mark.needs("chromium")
 
-PAGES = ["index", "start/state", "guides/effects", "reference/hazards", "reference/errors", "api/events"]
+PAGES = ["index", "start/state", "guides/effects", "reference/limits", "reference/errors", "api/events"]
 DESKTOP = 1400
 PHONE = 390
 

@@ -25,6 +25,7 @@ def test_greenlets_wait_for_a_slow_writer(tmp_path: Path) -> None:
 
 
 def test_gevent_workers_answer_all_400_requests(server: Server, provider: Provider) -> None:
+    """Calls of the journal must not hang under gevent."""
     options = ["-k", "gevent", "-w", "2", "--bind", "fd://{fd}", "--no-control-socket"]
     command = [sys.executable, "-m", "gunicorn", *options, f"{__package__}.gevent_app"]
     server.start(*command, GEVENT_JOURNAL=str(server.journal), GEVENT_PROVIDER=provider.url)

@@ -102,6 +102,7 @@ def answer_twice(location: Path | str, key: journal.Key, answer: str) -> str:
 @pytest.mark.parametrize("answer", ANSWERS)
 @pytest.mark.parametrize("state", SENT_BY_CONSUMER)
 def test_consumer_sends_what_the_label_says(location: Path | str, state: str, answer: str) -> None:
+    """A resolution that only records an outcome must not make a waiting consumer send the effect."""
     with journal.open(location, create=True) as j:
         key = fail_payout(Payouts(j), state).effect_key("pay")
 

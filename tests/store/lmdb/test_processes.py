@@ -204,6 +204,7 @@ def test_process_identity_decides_if_the_lock_is_inherited_or_deleted(tmp_path: 
 def test_owner_is_dead_only_if_proc_proves_it(
     tmp_path: Path, *, state: str, threads: int, is_own_namespace: bool, is_alive: bool
 ) -> None:
+    """An effect would run twice if `hidepid`, a zombie with threads or another PID namespace hid its owner."""
     with (tmp_path / "a").open("w") as own, (tmp_path / "a").open() as other, pytest.MonkeyPatch.context() as patch:
         owner, process = owners.claim(own.fileno())
         line, read = state and f"1 (odd ) name) {state} {'0 ' * 18}{process.started} 0", system.read_proc
