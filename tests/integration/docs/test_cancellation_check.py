@@ -1,4 +1,4 @@
-"""The condition with which the guide to effects avoids charging a customer who has left."""
+"""The condition with which the guide to failures avoids charging a customer who has left."""
 
 import asyncio
 from typing import Any
@@ -13,7 +13,7 @@ from tests.support.threads import BlockingStub, wait_until
 
 def define(function: str, end: str, **names: object) -> Any:
     """Return a function of the guide, whose listing stops before the text `end`."""
-    page = (ROOT / "docs/guides/effects.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/guides/failures.md").read_text(encoding="utf-8")
     start = page.index(f"def {function}(")
     guide = {**vars(journal), "journal": journal, "find_charge": lambda: None, **names}
     exec(page[start : page.index(end, start)], guide)

@@ -232,7 +232,7 @@ def test_badge_is_revoked_last_and_gets_nothing_else_after_its_expiry(badges: An
 
 
 def test_renewal_is_charged_once_unless_the_customer_has_left() -> None:
-    guide = run_until_defined("guides/effects.md", "renewals")
+    guide = run_until_defined("guides/failures.md", "renewals")
 
     def scenario(j: Journal, work: Work) -> None:
         bank = Recorder(is_too_late=lambda customer: has_event(j, customer, "cancelled"))
