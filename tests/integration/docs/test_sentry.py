@@ -1,4 +1,4 @@
-"""Run the tracing guide's setup for Sentry with the real SDK."""
+"""Run the monitoring guide's setup for Sentry with the real SDK."""
 
 import json
 import os
@@ -31,7 +31,7 @@ with journal.open(":memory:") as j:
 
 def test_stuck_consumer_reaches_sentry(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    write_files(ROOT / "docs/integrations/tracing.md")
+    write_files(ROOT / "docs/operate/monitor.md")
 
     printed = subprocess.check_output([sys.executable, "-c", PROGRAM], env=os.environ | {"SENTRY_DSN": ""})
 
@@ -66,7 +66,7 @@ print(json.dumps(events))
 
 def test_first_failure_reaches_sentry_with_its_stack(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    write_files(ROOT / "docs/integrations/tracing.md")
+    write_files(ROOT / "docs/operate/monitor.md")
 
     printed = subprocess.check_output([sys.executable, "-c", FAILS_ONCE], env=os.environ | {"SENTRY_DSN": ""})
 
