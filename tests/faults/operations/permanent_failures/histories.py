@@ -13,7 +13,7 @@ from tests.support.processes import KILLED, Processes
 
 VIOLATIONS = ("repeated", "resent", "hidden", "unpaid", "needless-operator", "stuck")
 LIMITS = ("misled",)
-"""The wrong endings that the journal cannot avoid. docs/internals/crashes.md explains them."""
+"""The wrong endings that the journal cannot avoid. docs/internals/claims.md explains them."""
 
 
 class Result(NamedTuple):
