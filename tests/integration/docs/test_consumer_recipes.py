@@ -1,4 +1,4 @@
-"""Run the rate limiter of the guide to slow effects."""
+"""Run the rate limiter of the guide to consumers."""
 
 import signal
 import subprocess
@@ -40,7 +40,6 @@ def j(tmp_path: Path) -> Iterator[journal.Journal]:
     (tmp_path / "disk1").mkdir()
     with (
         listings("guides/consumers.md", tmp_path),
-        listings("guides/slow-effects.md", tmp_path),
         journal.open("disk1/bank.journal", create=True) as opened,
     ):
         yield opened

@@ -21,7 +21,6 @@ PAGES = [
     "guides/sagas",
     "guides/fan-out",
     "guides/consumers",
-    "guides/slow-effects",
     "integrations/webhooks",
 ]
 """The tutorials and service guides."""
