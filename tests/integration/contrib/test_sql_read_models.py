@@ -406,7 +406,7 @@ def test_role_that_cannot_create_tables_needs_only_the_documented_migration(
     url = new_cluster().url
     connect = partial(psycopg.connect, url, options="-c role=shop")
     sales = sql.ReadModel("sales", connect, lambda db, event: None, reset=["SELECT 1"])
-    (create,) = [each.text for each in read_blocks(ROOT / "docs/api/integrations.md") if each.language == "sql"]
+    (create,) = [each.text for each in read_blocks(ROOT / "docs/guides/read-models.md") if each.language == "sql"]
     sell_three(j)
 
     with psycopg.connect(url, autocommit=True) as owner:
