@@ -45,7 +45,7 @@ def test_parked_event_lets_others_pass_and_runs_after_a_fix() -> None:
 
 
 def test_mounted_interface_admits_only_an_operator() -> None:
-    write_files(INCIDENTS)
+    write_files(ROOT / "docs/operate/security.md")
     api = FastAPI()
     credentials = AuthCredentials()
 
