@@ -2,15 +2,20 @@
 
 import pathlib
 import runpy
+import sqlite3
 import subprocess
 import sys
+from contextlib import closing
+from importlib import import_module
+from unittest.mock import Mock
 
 import pytest
 
 import journal
+from tests.integration.docs.listings import listings
 from tests.integration.docs.pages import ROOT, read_blocks, write_files
 
-PAGE = ROOT / "docs/operate/retention.md"
+PAGE = ROOT / "docs/operate/personal-data.md"
 
 
 def test_later_requests_keep_the_orders_and_do_not_restore_the_address(
@@ -31,3 +36,30 @@ def test_later_requests_keep_the_orders_and_do_not_restore_the_address(
         j.store.vacuum()
 
     assert b"ana@example.org" not in (tmp_path / "shop.journal/data.mdb").read_bytes()
+
+
+@pytest.mark.parametrize("reads_around_the_yield", [False, True])
+def test_erasure_orphans_an_interrupted_mail_only_if_the_address_is_read_around_the_yield(
+    tmp_path: pathlib.Path, reads_around_the_yield: bool
+) -> None:
+    with (
+        listings("operate/personal-data.md", tmp_path),
+        closing(sqlite3.connect("shop.db", isolation_level=None)) as db,
+        journal.open(":memory:") as j,
+    ):
+        module = import_module("invoices")
+        module.send_mail = Mock(side_effect=TimeoutError)
+
+        def intents(event):
+            if not reads_around_the_yield or module.email_of(1):
+                yield from module.invoices(event)
+
+        db.execute("CREATE TABLE customers AS SELECT 1 AS id, 'ann@example.org' AS email")
+        j.append("order-1", {"customer": 1}, op_id="placed")
+        j.recover("invoices", intents=intents)
+        db.execute("DELETE FROM customers")
+
+        settled = j.recover("invoices", intents=intents)
+
+        assert settled.stopped.reason == ("orphaned" if reads_around_the_yield else "uncertain")
+        module.send_mail.assert_called_once_with("ann@example.org")
