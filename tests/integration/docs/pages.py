@@ -44,7 +44,7 @@ EARLIER_PAGES = {
 }
 """Maps each page that continues another one to that earlier page."""
 EXAMPLES = {
-    ROOT / "docs/guides/fan-out.md": ROOT / "docs/examples/payouts",
+    ROOT / "docs/guides/sagas.md": ROOT / "docs/examples/payouts",
     ROOT / "docs/operate/shard.md": ROOT / "docs/examples/shards",
 }
 """Maps each page whose blocks use the files of an example to that example."""

@@ -1,4 +1,4 @@
-"""Check the advice of the guide to timers for a deadline whose effect is urgent."""
+"""Check the advice of the guide to sagas for a deadline whose effect is urgent."""
 
 from collections.abc import Iterator
 from datetime import timedelta
@@ -22,7 +22,7 @@ SHIFT = timedelta(hours=8)
 
 @pytest.fixture(autouse=True)
 def _files(tmp_path: Path) -> Iterator[None]:
-    with listings("guides/timers.md", tmp_path):
+    with listings("guides/sagas.md", tmp_path):
         yield
 
 

@@ -1,4 +1,4 @@
-"""Run the batch of payouts from the guide to fanning out."""
+"""Run the batch of payouts from the guide to sagas."""
 
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -16,7 +16,7 @@ from tests.integration.docs.pages import edit
 
 @pytest.fixture(autouse=True)
 def _files(tmp_path: Path) -> Iterator[None]:
-    with listings("guides/fan-out.md", tmp_path):
+    with listings("guides/sagas.md", tmp_path):
         yield
 
 

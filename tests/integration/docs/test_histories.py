@@ -1,6 +1,6 @@
 """Run `explore` on the examples and listings that have several steps, a deadline or a compensation.
 
-Only their providers are replaced. The guides to sagas, fan-out and testing have their own tests.
+Only their providers are replaced. The other listings of the guides to sagas and testing have their own tests.
 """
 
 import asyncio
@@ -201,7 +201,7 @@ def test_billing_sends_each_notice_once_or_lists_it(monkeypatch: pytest.MonkeyPa
 
 @pytest.fixture
 def badges(tmp_path: Path) -> Iterator[Any]:
-    with listings("guides/timers.md", tmp_path):
+    with listings("guides/sagas.md", tmp_path):
         yield import_module("badges")
 
 

@@ -245,21 +245,32 @@ def test_step_after_a_question_that_gives_up_after_a_restore_is_listed_as_missin
     assert close_and_list_missing_keys(service) == [[AD, "step", "review"]]
 
 
-def go_back_to_the_earlier_keys() -> None:
+def ask_for_results_directly() -> None:
     """Use keys such as `("charge", ad)`, and an undo that expects a record of the translation."""
     deploy('(ad, "step", name)', "(name, ad)")
     deploy('(ad, "step", "reserve")', '("reserve", ad)')
     deploy("if j.get_effect(key):", 'if name != "charge":')
 
 
-def test_earlier_undo_carries_on_once_a_skipped_step_is_declared(service: Service) -> None:
-    go_back_to_the_earlier_keys()
+def record_as_declined(service: Service, key: tuple[str, str]) -> None:
+    """Follow the advice of the guide to sagas for a step that an old release never ran."""
+    declined = import_module("providers").Declined
+
+    def decline() -> None:
+        raise declined
+
+    with pytest.raises(journal.EffectFailedError):
+        service.j.effect(key, decline, permanent=declined)
+
+
+def test_direct_undo_carries_on_once_a_skipped_step_is_declared(service: Service) -> None:
+    ask_for_results_directly()
     work_without_the_translation(service)
     service.withdraw()
     with pytest.raises(journal.EffectUnresolvedError, match=r"it has no record.*an older release"):
         service.work()
 
-    import_module("repair").declare_never_started(service.j, ("translate", AD))
+    record_as_declined(service, ("translate", AD))
     service.work()
 
     assert (service.status, service.fake.done) == ("undone", ["reserve", "review", "release"])
@@ -267,23 +278,10 @@ def test_earlier_undo_carries_on_once_a_skipped_step_is_declared(service: Servic
 
 
 def test_declared_step_does_not_run_later(service: Service) -> None:
-    go_back_to_the_earlier_keys()
+    ask_for_results_directly()
     service.j.save_cursor("steps", 0)
-    import_module("repair").declare_never_started(service.j, ("translate", AD))
+    record_as_declined(service, ("translate", AD))
 
     service.work()
 
     assert service.fake.done == ["reserve"]
-
-
-@pytest.mark.parametrize("unanswered, phase", [(set(), "accepted"), ({"/translate"}, "failed")])
-def test_step_that_has_started_cannot_be_declared(service: Service, unanswered: set[str], phase: str) -> None:
-    go_back_to_the_earlier_keys()
-    service.unanswered = unanswered
-    service.work()
-    before = service.j.get_effect(("translate", AD))
-
-    with pytest.raises(ValueError, match=f"already has a record: {phase}"):
-        import_module("repair").declare_never_started(service.j, ("translate", AD))
-
-    assert service.j.get_effect(("translate", AD)) == before
