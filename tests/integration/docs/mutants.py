@@ -25,7 +25,7 @@ class Listing(NamedTuple):
 
 
 LISTINGS = [
-    Listing("README.md", "booking.py", "test_booking.py", ["reserve", "charge", "release"]),
+    Listing("docs/guides/testing.md", "booking.py", "test_booking.py", ["reserve", "charge", "release"]),
     Listing(
         "docs/guides/service.md",
         "process.py",

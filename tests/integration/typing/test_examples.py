@@ -19,7 +19,7 @@ PAGES = [
     "start/server",
     "guides/service",
     "guides/sagas",
-    "guides/fan-out",
+    "guides/testing",
     "guides/consumers",
     "integrations/webhooks",
 ]
