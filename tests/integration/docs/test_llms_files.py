@@ -9,7 +9,7 @@ import sys
 from tests.conftest import ROOT
 
 # Only these pages are built, because the whole site is slow. The last two come before the first in the alphabet.
-PAGES = ["guides/service.md", "guides/commands.md", "examples/billing.md"]
+PAGES = ["guides/service.md", "guides/commands.md", "examples/index.md"]
 
 
 def read_title(page: pathlib.Path) -> str:
