@@ -1,6 +1,6 @@
 """What the default of `stop_process` does in Celery, in Django's commands and in pytest.
 
-The tests of the README, the server tutorial and the web guide show the same for uvicorn and gunicorn.
+The tests of the README and the web guide show the same for uvicorn and gunicorn.
 """
 
 import sys
