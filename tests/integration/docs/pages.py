@@ -38,8 +38,6 @@ PAGES = [
     *sorted((ROOT / "docs").rglob("*.md")),
 ]
 EARLIER_PAGES = {
-    ROOT / "docs/start/state.md": ROOT / "docs/start/tutorial.md",
-    ROOT / "docs/start/server.md": ROOT / "docs/start/state.md",
     ROOT / "docs/guides/sagas.md": ROOT / "docs/guides/service.md",
 }
 """Maps each page that continues another one to that earlier page."""

@@ -14,7 +14,7 @@ from tests.support.browser import chromium, find_chromium, serve
 
 pytestmark = pytest.mark.needs("chromium")
 
-PAGES = ["index", "start/state", "guides/effects", "reference/limits", "reference/errors", "api/events"]
+PAGES = ["index", "start/tutorial", "guides/effects", "reference/limits", "reference/errors", "api/events"]
 DESKTOP = 1400
 PHONE = 390
 
@@ -66,7 +66,7 @@ def test_code_tables_and_pictures_are_not_clipped(page: Page, width: int) -> Non
 
 
 def test_80_columns_of_code_do_not_wrap_on_a_desktop(page: Page) -> None:
-    visit(page, "start/state", DESKTOP)
+    visit(page, "start/tutorial", DESKTOP)
     blocks = page.locator("article pre > code")
 
     assert blocks.count() > 0

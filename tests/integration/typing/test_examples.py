@@ -15,8 +15,6 @@ from tests.integration.docs.pages import ROOT, read_blocks, write_earlier_files,
 
 PAGES = [
     "start/tutorial",
-    "start/state",
-    "start/server",
     "guides/service",
     "guides/sagas",
     "guides/testing",
