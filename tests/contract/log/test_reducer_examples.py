@@ -105,7 +105,6 @@ def test_reducer_that_needs_copies_is_refused_with_the_field_and_the_fix(name: s
 def test_reducer_that_differs_without_copies_meets_a_documented_limit(name: str, tmp_path: Path) -> None:
     reducer = CASES[name].reducer(copy=False)
     store_without_a_reducer(tmp_path / "stored")
-    reference = Path(__file__).parents[3] / "docs" / "reference" / "hazards.md"
 
     assert past_states(tmp_path / "stored", reducer) != folded_states(name)
-    assert CASES[name].limit in reference.read_text(encoding="utf-8")
+    assert CASES[name].limit in " ".join(journal.Reducer.__doc__.split())
