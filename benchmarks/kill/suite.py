@@ -1,4 +1,8 @@
-"""Kill each system during a charge, restart it, and print the bank's counts."""
+"""Kill each system during a charge, restart it, and print the bank's counts.
+
+The order isn't sent again after the restart, so each library has to find its own unfinished work. The idempotency key
+consists of the workflow and step IDs in DBOS, and of the aggregate's ID and version in `eventsourcing`.
+"""
 
 import signal
 import subprocess

@@ -1,4 +1,8 @@
-"""How soon a consumer notices that a polled operation has finished, and what the polls cost other work."""
+"""How soon a consumer notices that a polled operation has finished, and what the polls cost other work.
+
+Each operation takes between 5 and 150 seconds. Its end should be noticed within one interval, plus 0.1 s for the poll
+itself and for scheduling it.
+"""
 
 import random
 import tempfile
@@ -145,7 +149,9 @@ def _print_results(options: measure.Options, load: Load, results: dict[str, Resu
         f" `concurrency={load.workers}`, next to {EVENTS_PER_SECOND} unrelated events per second."
         "\nLatency in ms from a scheduled append of an unrelated event to the start of its effect. Lower is better."
         f"\nThe journal uses LMDB with INFO logging. Polls and unrelated effects take 20 ms."
-        f" {measure.flush_time(options.disk)}",
+        f" {measure.flush_time(options.disk)}"
+        "\nOne consumer handles both kinds of event, and polls by raising `RetryAfter`. For comparison, the same"
+        " events first run with operations that finish at once.",
         ["Operations", "Polls", "Records", "Median", "p99", "Maximum"],
         rows,
     )

@@ -1,4 +1,9 @@
-"""Tail latency when a few effects are slow, against `eventsourcing` and a plain thread pool."""
+"""Tail latency when a few effects are slow, against `eventsourcing` and a plain thread pool.
+
+The followers get their streams in rotation, receive events in memory without polling, and make two commits per event.
+In the case `failures`, 0.2% of the effects also fail once and are retried after a second. Since a slow effect is
+running most of the time, each failure is placed halfway through one. The latency ends at an effect's first attempt.
+"""
 
 import random
 import tempfile
@@ -125,7 +130,10 @@ def _print_latencies(options: measure.Options, results: Results) -> None:
         f" over {count:,} events. Lower is better."
         "\nThe journal uses LMDB with INFO logging, and eventsourcing uses SQLite. Both save intents and outcomes."
         f" {measure.flush_time(options.disk)}"
-        "\nOur own code divides the streams among the followers. Each failure happens during a slow effect.",
+        "\nOur own code divides the streams among the followers. Each failure happens during a slow effect."
+        "\nEach event has a new stream, and all systems get the same schedules. A slow effect blocks only its own"
+        " follower. A failure blocks one stream in the journal until the retry, but all streams of a follower."
+        " There are very few failures, so those rows are rough.",
         ["System", "Failures", "Median", "p90", "p99", "Maximum"],
         rows,
     )

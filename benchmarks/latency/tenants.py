@@ -1,4 +1,10 @@
-"""How long the events of healthy tenants wait while the endpoints of a few others fail or hang."""
+"""How long the events of healthy tenants wait while the endpoints of a few others fail or hang.
+
+Events go to random tenants, and each failing tenant gets one in the first second. Systems that retry do so every
+second, and must deliver each event once and in its tenant's order. A follower of `eventsourcing` retries in place,
+which blocks its other tenants, or drops the event after one attempt in the row without retries. The row with a consumer
+for each tenant uses `stream=`, and its startup is timed separately.
+"""
 
 import random
 import tempfile
@@ -130,7 +136,8 @@ def _print_results(options: measure.Options, load: Load, results: dict[str, Resu
         f"\nAll tenants recover after {load.seconds} s, which caps the latency. A system without retries loses the"
         " failed events, and the thread pool stores nothing."
         "\nThe journal uses LMDB with INFO logging, and eventsourcing uses SQLite. Both save intents and outcomes."
-        f" {measure.flush_time(options.disk)}",
+        f" {measure.flush_time(options.disk)}"
+        "\nThread counts exclude the benchmark's own threads, but CPU times include its appends.",
         ["System", "Median", "p99", "Maximum", "Threads", "CPU ms per event", "Startup, s"],
         rows,
     )

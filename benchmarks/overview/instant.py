@@ -1,4 +1,14 @@
-"""Compare the cost of appends and instant effects on local files, for the default suite."""
+"""Compare the cost of appends and instant effects on local files, for the default suite.
+
+Most workloads run for a fixed time, so a slow disk gets fewer rounds and smaller backlogs. A backlog's time includes
+storing the last outcome, but not the appends. For a live event, the caller appends and waits for the effect before
+appending again, and the time includes the append. In a consumer, another thread can record the outcome during the next
+append. Process startup covers importing the library from cached bytecode, opening a small store, appending one event
+and recording the outcome of its effect.
+
+Both loggers hand each line to the operating system at once. Neither checks whether its file was rotated, so expect a
+logger that does to cost a few microseconds more for each line.
+"""
 
 import tempfile
 import time

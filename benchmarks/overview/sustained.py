@@ -1,4 +1,9 @@
-"""Effects that take as long as a provider's, in the order of each stream. The default suite runs these cases."""
+"""Effects that take as long as a provider's, in the order of each stream. The default suite runs these cases.
+
+The ordered backlog fails if a refund starts before its charge has finished. Each sharded follower has its own thread
+and SQLite file. Sustained throughput doesn't include the appends, and with 32 workers and effects of 20 ms it can't
+exceed 1,600 per second.
+"""
 
 import tempfile
 import time

@@ -45,7 +45,9 @@ def _print_table(options: measure.Options, backend: Backend) -> None:
     labels = next(iter(columns.values()))
     measure.print_table(
         f"A journal with streams of {STREAM_EVENTS} events and a warm page cache. In parentheses is the highest "
-        "private memory of the process and its children, which excludes mapped files and any server.",
+        "private memory of the process and its children, which excludes mapped files and any server."
+        "\nEach step runs in a new process, whose memory is sampled ten times a second. The read model is in SQLite."
+        " The size on PostgreSQL includes indexes but not the write-ahead log.",
         ["Measure", *columns],
         [[label, *(column[label] for column in columns.values())] for label in labels],
     )

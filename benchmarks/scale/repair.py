@@ -100,7 +100,8 @@ def _print_table(options: measure.Options, backend: Backend) -> None:
     ratio = seconds[many] / seconds[few]
     target = measure.verdict(f"At most {_RATIO_MAX}", is_met=ratio <= _RATIO_MAX)
     measure.print_aligned(
-        "CPU seconds that the command and the consumer need to retry permanent failures. Logging is off.",
+        "CPU seconds that the command and the consumer need to retry permanent failures. Logging is off."
+        "\nThe command is the one that `journal show` prints, and the server's time isn't included.",
         [f"{few:,} payouts", f"{many:,} payouts", "Ratio", "Target"],
         [[f"{seconds[few]:.2f}", f"{seconds[many]:.2f}", f"{ratio:.1f}", target]],
     )

@@ -50,7 +50,9 @@ def _print_table(options: measure.Options, backend: Backend) -> None:
 
     measure.print_aligned(
         f"Seconds for each command, including its start, with {stream_count:,} held streams and {timer_count:,} "
-        "overdue timers.",
+        "overdue timers."
+        "\nThe backup lacks one event in each of these streams. We confirm the restore, resubmit the events and"
+        " release the streams, as an operator would.",
         ["Command", "Seconds", "Target"],
         rows,
     )

@@ -83,7 +83,10 @@ def _print_reads(options: measure.Options, backend: Backend) -> None:
         rows.append([name, f"{median(theirs):.3f}", measure.spread(ratios, ".2f")])
     measure.print_table(
         f"Milliseconds to read {FOUND_EVENTS} events among {count:,}. Lower is better. "
-        "Each ratio divides the first row's time by this row's time.",
+        "Each ratio divides the first row's time by this row's time."
+        "\nA tag's events are spread over the log, whereas a stream's are adjacent. The tag is fully built and the"
+        " page cache is warm. On PostgreSQL, the usual read of eventsourcing takes two statements because it also"
+        " fetches the last position, while its read with a limit takes one.",
         ["Read", "Milliseconds", measure.RATIO_COLUMN],
         rows,
     )
@@ -108,7 +111,7 @@ def _print_appends(options: measure.Options, backend: Backend) -> None:
     medians = [f"{median(series):.0f}" for series in times.values()]
     ratios = measure.ratios(times["tagged"], times["plain"])
     measure.print_table(
-        "Microseconds of this process's CPU time. Lower is better.",
+        "Microseconds of this process's CPU time. Lower is better.\nEach append gives the tag a new value.",
         ["Call", "Without a tag", "With a tag", measure.RATIO_COLUMN],
         [["`append`", *medians, measure.spread(ratios, ".2f")]],
     )

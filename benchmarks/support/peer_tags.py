@@ -1,4 +1,7 @@
-"""The store for Dynamic Consistency Boundaries of the optional `eventsourcing` library, on PostgreSQL."""
+"""The store for Dynamic Consistency Boundaries of the optional `eventsourcing` library, on PostgreSQL.
+
+It uses the `postgres_tt` recorder and MessagePack.
+"""
 
 from collections.abc import Sequence
 from typing import Any

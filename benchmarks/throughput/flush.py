@@ -1,4 +1,8 @@
-"""Appends on a slow disk: the journal on LMDB and `eventsourcing` on SQLite, with a delay added to every flush."""
+"""Appends on a slow disk: the journal on LMDB and `eventsourcing` on SQLite, with a delay added to every flush.
+
+The delay comes from `support/slow_flush.c`, which is preloaded for both systems. It delays `fsync`, `fdatasync` and
+`msync`, as well as the synchronous write that LMDB uses as its second flush.
+"""
 
 import ctypes
 import tempfile

@@ -1,4 +1,9 @@
-"""The time for which a commit holds the writer lock on PostgreSQL, and the resulting ceiling of one journal."""
+"""The time for which a commit holds the writer lock on PostgreSQL, and the resulting ceiling of one journal.
+
+A temporary journal is instrumented so that the server reads its clock after taking the lock and after releasing it.
+This excludes the wait for the lock, the flush and the network, but includes any wait for a core. Each round averages
+all commits except a process's first.
+"""
 
 import re
 import time

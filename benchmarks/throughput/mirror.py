@@ -102,7 +102,8 @@ def _print_restores(options: Options) -> None:
             rows.append([f"{orders:,}", *growth(results[backup], results[mirror]), f"{_restore_megabytes(mirror):.0f}"])
     print_table(
         "Restore time in seconds, for orders with an event and an effect in three commits. "
-        "The memory is the peak of a process that restores from the mirror, without mapped pages.",
+        "The memory is the peak of a process that restores from the mirror, without mapped pages."
+        "\nThe table compares restoring from a mirror with restoring from a backup. Lower is better.",
         ["Orders", "From a backup", "From the mirror", RATIO_COLUMN, "Memory, MB"],
         rows,
     )

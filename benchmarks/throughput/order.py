@@ -49,7 +49,9 @@ def _print_rates(options: Options) -> None:
         f"Events per second with `concurrency={WORKERS}`, for {orders:,} streams with a charge and a refund. "
         f"Each effect takes 20 ms. The sequential run has {orders // 30} streams. Logging is off. "
         f"{flush_time(options.disk)} "
-        f"In all ordered rounds, {early['ordered']} refunds started before their charge had ended.",
+        f"In all ordered rounds, {early['ordered']} refunds started before their charge had ended."
+        "\nEvery run uses `recover` on LMDB. An ordered run finishes each charge before it starts that stream's"
+        " refund, while an unordered run doesn't wait. Higher is better.",
         ["Compared with", "Ordered", "Other", RATIO_COLUMN, "Other: refunds out of order"],
         [[name, *compare(ordered, other), f"{early[name]:,}"] for name, other in rates.items()],
     )
@@ -84,7 +86,10 @@ def _print_timeouts(options: Options) -> None:
             started = time.perf_counter()
             settled = j.recover("bank", intents=intents, concurrency=workers, timeout=timeout)
             rows.append([str(workers), str(settled.ran), f"{time.perf_counter() - started:.1f}"])
-    caption = f"One stream with an `intents` of 10 ms, instant effects and `timeout={timeout}`."
+    caption = (
+        f"One stream with an `intents` of 10 ms, instant effects and `timeout={timeout}`."
+        " This shows whether `recover` returns on time when your `intents` function is slow."
+    )
     print_table(caption, ["Workers", "Effects", "Seconds"], rows)
 
 

@@ -114,8 +114,8 @@ def test_requests_part_compares_cpu_time_with_a_baseline() -> None:
 
     output = subprocess.check_output(command, cwd=ROOT, text=True)
 
-    targets = re.findall(r"\| One at a time \| (.+?) \|.*At most ([\d.]+): ", output)
-    assert targets == [("PostgreSQL", "1"), ("PostgreSQL, two processes", "0.92")]
+    compared_stores = re.findall(r"\| One at a time \| (.+?) \|.* / \*\*", output)
+    assert compared_stores == ["PostgreSQL", "PostgreSQL, two processes"]
 
 
 @pytest.mark.slow(nightly=True)

@@ -1,4 +1,9 @@
-"""Run each case of the outage with each system, and print the tables."""
+"""Run each case of the outage with each system, and print the tables.
+
+The new sagas start once the waiting ones have got as far as they can. The payment is either the first step or the
+second, and a provider that hangs times out after two seconds. In the cases with one call of two, another of the
+provider's calls still works. The run fails unless every effect succeeds exactly once.
+"""
 
 from statistics import median
 

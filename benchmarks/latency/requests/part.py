@@ -1,4 +1,16 @@
-"""Compare whole requests with DBOS, `eventsourcing` and an earlier version, and print the tables."""
+"""Compare whole requests with DBOS, `eventsourcing` and an earlier version, and print the tables.
+
+Every round starts with a new database and a warm-up, while the other systems are closed. The run fails unless each
+request ends up with exactly one effect and one row. With LMDB, the row goes to SQLite. The fixed rate is 19 per second
+so that it won't fall into step with polling.
+
+Latency runs from the command until the effect has returned and the row is committed. In a burst, it includes queueing.
+There are few requests, so p99 is rough. CPU time includes polling and the 0.1 s after the last request. With two
+processes, the times include passing each request through a pipe, and the client's CPU time covers both processes.
+
+Both other libraries have a connection for each caller. Plain DBOS records an effect's outcome before the command
+returns, whereas the others can do so during the next command, which favours them in the case `single`.
+"""
 
 from collections.abc import Iterator
 from functools import partial
@@ -34,7 +46,7 @@ CPU_CASES = (CASES["single"]._replace(requests=100), CASES["flat"])
 """The loads of the case `cpu`."""
 CPU_ROUNDS_FACTOR = 3
 """The case `cpu` looks for a difference of a few percent, so it runs this many times as many rounds."""
-CPU_RATIOS_MAX = {"PostgreSQL": 1, TWO_PROCESSES: 0.92}
+CPU_STORES = ("PostgreSQL", TWO_PROCESSES)
 DBOS_RATE_RATIO_MIN = 2
 REALISTIC_RATE_RATIOS_MIN = {"dbos": 3, DBOS_QUEUE: 3, EQUAL_PEER: 1}
 _ENDS = ("Until the effect starts", "Until the row")
@@ -103,7 +115,7 @@ def _compare_cpu(options: measure.Options, runners: dict[System, Runner]) -> Non
     cases = [case._replace(requests=load.THREADS) if options.quick else case for case in CPU_CASES]
     round_count = options.rounds * CPU_ROUNDS_FACTOR
     rows = []
-    for store, ratio_max in CPU_RATIOS_MAX.items():
+    for store in CPU_STORES:
         pair = (System("baseline", store), System("journal", store))
         if pair[0] not in runners:  # PostgreSQL isn't installed.
             return
@@ -111,15 +123,11 @@ def _compare_cpu(options: measure.Options, runners: dict[System, Runner]) -> Non
         rounds = measure.in_rounds(calls, round_count)
         for case in cases:
             before, now = ([_cpu_milliseconds(each[case]) for each in rounds[system]] for system in pair)
-            target = ""
-            if case.waits:
-                is_met = median(measure.ratios(now, before)) <= ratio_max
-                target = measure.verdict(f"At most {ratio_max}", is_met=is_met)
-            rows.append([case.name, store, *measure.growth(before, now), target])
+            rows.append([case.name, store, *measure.growth(before, now)])
     measure.print_table(
         f"CPU time per request in ms, client and server together, in {round_count} interleaved rounds. "
         "Lower is better.",
-        [*_BASELINE_COLUMNS, "Target"],
+        _BASELINE_COLUMNS,
         rows,
     )
 

@@ -1,4 +1,8 @@
-"""The same DBOS workflow, which a client enqueues and a worker in another process runs."""
+"""The same DBOS workflow, which a client enqueues and a worker in another process runs.
+
+The worker polls every millisecond instead of every second, which buys latency with CPU time. The queue has no
+concurrency limit, because a free slot would stay empty until the next poll.
+"""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

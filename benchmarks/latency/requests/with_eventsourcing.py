@@ -1,4 +1,8 @@
-"""The request as an aggregate of `eventsourcing`, with one projection for the effect and one for the row."""
+"""The request as an aggregate of `eventsourcing`, with one projection for the effect and one for the row.
+
+A runner handles one event at a time, which limits the case `slow` to 50 requests per second.
+`POSTGRES_ENABLE_DB_FUNCTIONS` is off because it would let readers miss events.
+"""
 
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager

@@ -50,7 +50,8 @@ def _print_table(options: measure.Options, backend: Backend, workloads: sampler.
             after_us = [1e6 * each for each in seconds[new]]
             rows.append([label, *measure.growth(before_us, after_us)])
     measure.print_table(
-        f"CPU time of the calling process in microseconds, with {samples} samples per round. Lower is better.",
+        f"CPU time of the calling process in microseconds, with {samples} samples per round. Lower is better."
+        "\nBoth versions take turns on one core, and a sample lasts about 20 ms. The server's time isn't included.",
         ["Call", "Baseline", "Now", measure.RATIO_COLUMN],
         rows,
     )

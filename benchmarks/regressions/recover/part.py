@@ -68,18 +68,22 @@ def _print_tables(options: measure.Options, backend: Backend) -> None:
     columns = ["Now", "Baseline", measure.RATIO_COLUMN, "Target"]
     measure.print_aligned(
         "Events per second in `recover` or a consumer, for streams with a charge and a refund. Logging is off."
-        " Higher is better.",
+        " Higher is better."
+        "\nEffects take 20 ms, unless they are instant or already settled. A consumer is timed until it has saved"
+        " its cursor. The two versions take turns, and can use every core.",
         ["Backlog", *columns],
         rate_rows,
     )
     measure.print_aligned(
         f"Microseconds of CPU time to append and consume an event, at {sampler.LIVE_PER_SECOND} events per second"
-        f" with `concurrency={WORKERS}`. Lower is better.",
+        f" with `concurrency={WORKERS}`. Lower is better."
+        "\nThe server's time isn't included.",
         ["Live event", *columns],
         cpu_rows,
     )
     measure.print_aligned(
-        f"Commits to append and consume an event with `concurrency={WORKERS}`. Lower is better.",
+        f"Commits to append and consume an event with `concurrency={WORKERS}`. Lower is better."
+        "\nEvents are sent one at a time, which rules out group commit.",
         ["Live event", *columns],
         commit_rows,
     )

@@ -101,7 +101,7 @@ def _commits(j: journal.Journal, events: int, workers: int, effect_seconds: floa
     """Yield the commits of one event at a time, with its append. Events that overlap would share some by chance."""
     with j.consumer("bank", intents=partial(_intents, _Bank(effect_seconds).send), concurrency=workers):
         for sample in itertools.count():
-            store: Any = getattr(j, "store", j)  # In 1.0.0rc7, `stats` is a method of the journal.
+            store: Any = getattr(j, "store", j)  # A baseline may have `stats` on the journal itself.
             before = store.stats().commits
             for number in range(events):
                 event = j.append(f"order-{sample}-{number}", 1, op_id="charge")

@@ -55,7 +55,9 @@ def run(options: measure.Options) -> None:
                     rows.append([f"{writers} {shape}", f"{milliseconds:g}", *cells])
     measure.print_table(
         "Single appends per second on PostgreSQL with a synchronous standby, while a consumer runs in another process. "
-        f"{measure.flush_time(options.disk)}",
+        f"{measure.flush_time(options.disk)}"
+        "\nEach writer has its own stream, and the consumer has no effects. The standby is on the same machine, and"
+        " the added latency delays its confirmations rather than the clients' requests. Higher is better.",
         ["Writers", "Added standby latency, ms", "Now", "Baseline", measure.RATIO_COLUMN],
         rows,
     )

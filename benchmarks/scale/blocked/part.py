@@ -1,4 +1,9 @@
-"""The memory and the latencies of a consumer behind one long blocked stream, and behind very many short ones."""
+"""The memory and the latencies of a consumer behind one long blocked stream, and behind very many short ones.
+
+PostgreSQL gets a tenth as many waiting events as LMDB. Each phase continues for up to 30 more seconds while the healthy
+events catch up. The reports are compared with those for ten failing streams, and the first Prometheus scrape has its
+own row because the collector caches its slow statistics.
+"""
 
 import math
 import multiprocessing
@@ -138,7 +143,13 @@ class Trial:
         settled_reads = self._board.settled_reads
         measure.print_aligned(
             f"Another process appends {EVENTS_PER_SECOND} healthy events per second, for {WORKERS} workers."
-            "\nLatency in ms from a scheduled append to the start of its effect. Lower is better.",
+            "\nLatency in ms from a scheduled append to the start of its effect. Lower is better."
+            "\nThe waiting events are stored before the consumer starts. It runs in its own process with the default"
+            " backoff, and healthy effects take 20 ms."
+            "\nThe first read lasts until every failing stream has been tried, the restart until a new process has"
+            " reread the waiting events, and the drain until each has been sent once and in order."
+            "\nHealthy events can't start while the consumer reads the backlog, because any unread event might"
+            " belong to the same stream.",
             ["Phase", "Duration, s", "Healthy events", "Median", "p99", "Maximum"],
             self._rows,
         )

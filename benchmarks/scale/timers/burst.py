@@ -1,4 +1,9 @@
-"""The rate at which a service works through timers that are all due at once, against APScheduler."""
+"""The rate at which a service works through timers that are all due at once, against APScheduler.
+
+The time ends when the function has been called for the last timer, and the run fails if a timer is lost or repeated.
+The journal fires up to 64 timers in one commit. The projection's checkpoint is in memory, and the reducer's states
+aren't cached. The row with a recorded effect has no target, because APScheduler doesn't offer anything like it.
+"""
 
 import time
 from collections.abc import Callable, Iterator

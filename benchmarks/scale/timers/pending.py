@@ -1,4 +1,8 @@
-"""What it costs to have many timers pending, and how late other timers fire meanwhile."""
+"""What it costs to have many timers pending, and how late other timers fire meanwhile.
+
+The case `live` runs once, in a new process that opens the large journal, reads the status and starts a consumer. The
+growth of its private memory is measured from before it opens the journal.
+"""
 
 import itertools
 import multiprocessing
@@ -59,7 +63,9 @@ def print_costs(options: measure.Options, store: str, few: Filled, many: Filled)
         rows += [_compare(options, label, with_few[label], with_many[label]) for label in with_few]
     rows.append(_compare_status(options, few, many))
     measure.print_aligned(
-        f"{store}: milliseconds for a call, by the number of pending timers.",
+        f"{store}: milliseconds for a call, by the number of pending timers."
+        "\nEach timer has a stream of its own, and the page cache is warm. An idle poll is `fire_timers()` with"
+        " nothing due, and the time of `journal status` includes the start of Python.",
         ["Call", f"{few.count:,} timers", f"{many.count:,} timers", measure.RATIO_COLUMN, "Target"],
         rows,
     )

@@ -1,4 +1,9 @@
-"""A burst of due jobs in APScheduler's SQL job store."""
+"""A burst of due jobs in APScheduler's SQL job store.
+
+APScheduler reads all the due jobs with one query, hands each to its default pool of ten threads, and deletes the job in
+a commit of its own. SQLite runs in WAL mode on the same disk as LMDB. Autocommit saves round trips, and
+`misfire_grace_time=None` keeps late jobs from being dropped.
+"""
 
 import sqlite3
 from collections.abc import Callable, Iterator

@@ -1,4 +1,8 @@
-"""Time every feature at a usual size and at ten times that size, and compare the costs."""
+"""Time every feature at a usual size and at ten times that size, and compare the costs.
+
+Each round has new, seeded orders of varied lengths. A state that grows with every event is a known exception to the
+target: by default, the journal copies the state for each event, which makes rebuilding it quadratic.
+"""
 
 import tempfile
 from collections.abc import Callable, Coroutine
@@ -65,7 +69,9 @@ def _print_growth(backend: backends.Backend, name: str, case: _Case) -> None:
             usual, large = ([1000 * seconds[row] for seconds in results[size]] for size in sizes)
             cells[row] = [*measure.growth(usual, large), _verdict(row, median(measure.ratios(large, usual)))]
     measure.print_aligned(
-        f"`{name}`: milliseconds for all calls of a row. Rounds: {rounds}.",
+        f"`{name}`: milliseconds for all calls of a row. Rounds: {rounds}."
+        "\nAt ten times the size, a row makes ten times as many calls, or one call that covers ten times as many"
+        " events. Commands run in this process, so add Python's startup to their times.",
         [
             "Feature",
             "Call",

@@ -1,4 +1,22 @@
-"""The event journal, compared with `eventsourcing`, hand-written SQLite and bare LMDB."""
+"""The event journal, compared with `eventsourcing`, hand-written SQLite and bare LMDB.
+
+Every system flushes each commit and detects conflicting writers, and SQLite runs in WAL mode with `synchronous=FULL`.
+An empty cell means that a system lacks the feature, or that the workload hasn't been written for it. The webhooks and
+the cases `execute`, `open` and `gaps` run only at the lowest `--round-trip`.
+
+Each comparison starts with new stores and an uncounted round, and reads come from the page cache. `rebuild`, `consume`
+and `project` reopen the journal in every round while the other systems stay open. Because a new PostgreSQL connection
+has no cached plans, every system does ten reads before the clock starts.
+
+`eventsourcing` reads its log in pages of 1,000, and uses aggregates only in `decide`, `command` and `latency`. Its
+database functions don't lock the table, so positions can become visible out of order, and `gaps` counts the events that
+a reader misses as a result. In `project` and `sql`, the journal's time includes starting the projection and saving its
+cursor. In `sql`, both systems run one statement per event and commit a page at a time, which is faster than
+`eventsourcing`'s usual transaction per event.
+
+The hand-written stores show what the storage alone costs. They don't have checksums, event IDs, snapshots or group
+commit. In `recover`, the SQLite store makes one commit per event to the journal's two, and can't reconcile.
+"""
 
 import time
 from collections.abc import Callable, Mapping, Sequence
