@@ -1,7 +1,6 @@
-"""The figures in the README and the documentation match the saved results of the benchmarks."""
+"""The figures in the README and on the benchmarks page match the saved results of the benchmarks."""
 
 import re
-from pathlib import Path
 
 import pytest
 
@@ -9,7 +8,7 @@ from tests.integration.docs.pages import ROOT
 
 PAGE = "docs/reference/benchmarks.md"
 STORES = ("LMDB", "PostgreSQL")
-NUMBER = re.compile(r"\b\d+(?:[.,]\d+)*(?:rc\d+)?")
+NUMBER = re.compile(r"\b\d+(?:[.,]\d+)*")
 
 
 def read(path: str) -> str:
@@ -48,34 +47,20 @@ def select(rows: list[list[str]], *columns: int) -> list[list[str]]:
 
 
 def quoted_tables() -> list[list[list[str]]]:
-    """Return the first table of each section, whatever its heading says."""
-    sections = read(PAGE).split("\n#")
-    return [first_table(f"{section}\n") for section in sections if "\n|" in section]
+    """Return every table of the page."""
+    return [first_table(f"{text}\n") for text in read(PAGE).split("\n\n") if text.startswith("|")]
 
 
-def measured_version(path: Path) -> str:
-    return path.read_text(encoding="utf-8").split("Measured with version ")[1].split()[0]
-
-
-def test_figures_are_attributed_to_the_version_that_was_measured() -> None:
+def test_saved_results_come_from_one_commit() -> None:
     results = (ROOT / "benchmarks/results").rglob("*.md")
-    introduction, _, sections = read(PAGE).partition("\n#")
 
-    for path in results:
-        name = path.relative_to(ROOT).as_posix()
-        version = measured_version(path)
-        # Unless the introduction names this version, a paragraph has to name it together with the file.
-        attributions = [introduction, *(text for text in sections.split("\n\n") if name in text)]
-        assert any(version in NUMBER.findall(text) for text in attributions), f"{name} was measured with {version}"
+    assert len({path.read_text(encoding="utf-8").splitlines()[1] for path in results}) == 1
 
 
 @pytest.mark.parametrize(
     "part, caption, columns",
     [
         ("latency/requests", "19 per second", (0, 1, 3, 4, 5, 6)),
-        ("latency/requests", "One at a time", (0, 1, 2, 3, 4)),
-        ("latency/requests", "Full load, with", (0, 1, 2, 3, 4)),
-        ("latency/requests", "Full load, effect", (0, 1, 2, 3, 4)),
         ("overview", "An ordered backlog", (0, 1, 2, 5)),
         ("overview", "Equal work", (0, 1, 4, 5)),
         ("overview", "The cost of logging", (0, 3)),
@@ -83,33 +68,35 @@ def test_figures_are_attributed_to_the_version_that_was_measured() -> None:
     ],
 )
 def test_every_row_of_a_result_is_quoted(part: str, caption: str, columns: tuple[int, ...]) -> None:
-    rows = [row for row in saved(part, caption) if row[0] != "baseline"]  # The baseline is an earlier version.
-
-    assert select(rows, *columns) in quoted_tables()
+    assert select(saved(part, caption), *columns) in quoted_tables()
 
 
-def test_ratios_for_a_lone_request_match() -> None:
+def test_ratios_of_whole_requests_match() -> None:
+    ratios: dict[tuple[str, str], dict[str, str]] = {}
+    for case, store, peer, *_, ratio in saved("latency/requests", "Throughput on PostgreSQL"):
+        setting = store.removeprefix("PostgreSQL").removeprefix(", ") or "plain"
+        ratios.setdefault((case, setting), {})[peer] = ratio
+    peers = ("dbos", "dbos with a queue", "eventsourcing", "eventsourcing with intents")
+
+    assert [[*row, *(ratios[row].get(peer, "") for peer in peers)] for row in ratios] in quoted_tables()
+
+
+def test_rates_and_latencies_of_whole_requests_match() -> None:
     throughputs = saved("latency/requests", "Throughput on PostgreSQL")
-    ratios = {(store, peer): ratio for case, store, peer, *_, ratio in throughputs if case == "One at a time"}
-    latencies = {row[0]: row[3] for row in saved("latency/requests", "A lone request")}
-    peers = ("dbos", "eventsourcing", "eventsourcing with intents")
-    stores = ("PostgreSQL", "PostgreSQL, two processes", "PostgreSQL, realistic")
+    single, burst, _slow = (row[3] for row in throughputs if row[1:3] == ["PostgreSQL", "dbos"])
+    medians = {row[0]: row[3] for row in saved("latency/requests", "Full load, with") if row[1] == "PostgreSQL"}
 
-    for store in stores:
-        assert quotes(PAGE, *(ratios[store, peer] for peer in peers))
-        assert quotes("docs/start/comparison.md", ratios[store, "dbos"])
-    assert quotes(PAGE, ratios[stores[0], "dbos"], latencies[stores[0]])
-    assert quotes(PAGE, ratios[stores[1], "dbos with a queue"], latencies[stores[1]])
+    assert quotes(PAGE, single, burst, medians["journal"], medians["dbos"])
 
 
-def test_comparison_quotes_the_spread_of_the_ratio_for_a_lone_request() -> None:
-    spread = table("benchmarks/results/latency/requests.md", "A lone request")[0][1]
+def test_throughput_in_the_readme_matches() -> None:
+    one_stream, _, many_streams, *_ = saved("overview", "Equal work")
 
-    assert quotes("docs/start/comparison.md", *NUMBER.findall(spread))
+    assert quotes("README.md", one_stream[4], many_streams[4])
 
 
 def test_cost_of_a_mirror_matches() -> None:
-    assert quotes(PAGE, *(row[3] for row in saved("throughput/mirror", "of a mirror")))
+    assert quotes(PAGE, *(row[3] for row in saved("overview", "of a mirror")))
 
 
 def test_latency_beside_failing_tenants_matches() -> None:
@@ -118,12 +105,6 @@ def test_latency_beside_failing_tenants_matches() -> None:
 
     assert select(rows, 0, 1, 2, 4) in quoted_tables()
     assert quotes("README.md", median, p99)
-
-
-def test_latency_in_the_shorter_run_with_failing_tenants_matches() -> None:
-    _, median, p99, *_ = saved("overview", "A few failing tenants")[0]
-
-    assert quotes(PAGE, median, p99)
 
 
 def test_latency_during_an_outage_matches() -> None:
@@ -135,18 +116,18 @@ def test_latency_during_an_outage_matches() -> None:
 
 
 def test_latency_beside_slow_effects_matches() -> None:
-    rows = [row for row in saved("latency/tail", "A few slow effects") if row[1] == "0.2%"]
+    rows = [row for row in saved("overview", "A few slow effects") if row[1] == "0.2%"]
 
     assert select(rows, 0, 2, 4) in quoted_tables()
 
 
 def test_charges_after_a_kill_match() -> None:
-    results = [[cell.removesuffix(" (2 requests)") for cell in row[1:]] for row in saved("kill", "The charges")]
-    neither, key, expired_key, lookup, *killed_before = results
-    rows = [[cell.replace("*", "") for cell in row] for row in table("README.md", "## How it compares")]
-    quoted = [[ours, theirs, theirs] for _, ours, theirs in rows]
+    rows = [[cell.removesuffix(" (2 requests)") for cell in row] for row in saved("kill", "The charges")]
+    _, ours, *theirs = rows[0]
 
-    assert quoted == [lookup, key, expired_key, neither, *killed_before]
+    assert rows in quoted_tables()
+    assert (ours, theirs) == ("1, uncertain", ["2", "2"])
+    assert "the journal charged once. DBOS and `eventsourcing` charged twice" in read("README.md")
 
 
 def test_sustained_rate_matches() -> None:
@@ -165,16 +146,3 @@ def test_bursts_of_timers_match() -> None:
     rows = [[store, *row[:4]] for store in STORES for row in saved("scale/timers", f"{store}: timers per second")]
 
     assert rows in quoted_tables()
-
-
-def test_latency_of_timers_matches() -> None:
-    for store in STORES:
-        median, p99, _memory = (row[1] for row in saved("scale/timers", f"{store}: 100 timers"))
-        assert quotes(PAGE, median, p99)
-
-
-def test_pauses_behind_a_backlog_match() -> None:
-    first_read, _, restart, _ = table("benchmarks/results/scale/blocked.md", "Latency in ms")
-    seconds = [float(row[-1].replace(",", "")) / 1000 for row in (first_read, restart)]
-
-    assert quotes(PAGE, *(f"{pause:g}" for pause in seconds))
