@@ -1,4 +1,4 @@
-"""MkDocs hooks that add the README to the site, and mark warnings and wide tables for `looks.css` to style.
+"""MkDocs hooks that make the README the home page, and mark warnings and wide tables for `looks.css` to style.
 
 The pages write warnings as blockquotes, because GitHub does not render MkDocs' own syntax for boxes.
 """
@@ -9,11 +9,10 @@ import pathlib
 import re
 
 from mkdocs.config.defaults import MkDocsConfig
-from mkdocs.structure.files import File, Files, InclusionLevel
+from mkdocs.structure.files import File, Files
 
 README = pathlib.Path(__file__).parents[1] / "README.md"
 LINK_OUTSIDE_THE_SITE = re.compile(r"\[([^\]]*)\]\((?!docs/|https?://|#)[\w/.#-]+\)")
-NOT_IN_SEARCH = "---\nsearch:\n  exclude: true\n---\n"
 WARNING = re.compile(r"<blockquote>(?=\s*<p><strong>Warning:)")
 TABLE = re.compile(r"<table>.*?</table>", re.DOTALL)
 HEADING = re.compile(r"<th(?: [^>]*)?>(.*?)</th>", re.DOTALL)
@@ -21,11 +20,11 @@ PHONE_COLUMNS_MAX = 2
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
-    """Add the README as a page outside the navigation, so that `llms.txt` and `llms-full.txt` can start with it."""
+    """Add the README as the home page, without the links that leave the site."""
     text = README.read_text(encoding="utf-8")
     text = LINK_OUTSIDE_THE_SITE.sub(r"\1", text)
     text = text.replace("](docs/", "](")
-    files.append(File.generated(config, "readme.md", content=NOT_IN_SEARCH + text, inclusion=InclusionLevel.NOT_IN_NAV))
+    files.append(File.generated(config, "index.md", content=text))
     return files
 
 

@@ -127,11 +127,11 @@ def test_views_have_the_documented_columns(postgres_url: str) -> None:
     assert {view: columns[view] for view in documented} == documented
 
 
-def test_programs_of_the_readme_use_only_stable_names_apart_from_explore() -> None:
+def test_programs_of_the_readme_use_only_stable_names() -> None:
     programs = [block.text for block in read_blocks(ROOT / "README.md") if block.language == "python"]
 
     assert any("recover(" in program for program in programs)
-    assert {name for program in programs for name in unstable_uses(program)} == {"explore", "Work"}
+    assert {name for program in programs for name in unstable_uses(program)} == set()
 
 
 @pytest.mark.parametrize(

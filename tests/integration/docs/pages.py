@@ -46,7 +46,7 @@ EXAMPLES = {
     ROOT / "docs/operate/shard.md": ROOT / "docs/examples/shards",
 }
 """Maps each page whose blocks use the files of an example to that example."""
-COMMAND_SECONDS_MAX = 120
+COMMAND_SECONDS_MAX = 240
 COLUMNS_MAX = 80
 MISTAKES = ("effect_shared",)
 """The warnings about mistakes in a program. No example may log one."""

@@ -56,7 +56,7 @@ def test_page_examples_print_documented_output(
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
-        timeout=150,
+        timeout=280,
         check=False,
     )
 

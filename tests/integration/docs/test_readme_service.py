@@ -2,7 +2,6 @@
 
 import os
 import pathlib
-import re
 import signal
 import subprocess
 import sys
@@ -92,19 +91,19 @@ def test_server_ends_with_its_consumer() -> None:
 
 
 @pytest.mark.parametrize(
-    "rows, changes",
+    "case, changes",
     [
-        ("A way to look up", []),
+        ("No key, but a lookup", []),
         ("An idempotency key", [NO_LOOKUP, VALID_KEY, IDEMPOTENT]),
-        ("No key", [NO_LOOKUP]),
-        ("Neither, and the process", [NO_LOOKUP, KILL_BEFORE]),
-        ("A lookup that returns", [KILL_BEFORE]),
-        ("The same, but the lookup raises", [KILL_BEFORE, PROVES_ABSENCE, NO_GRACE]),
+        ("No key and no lookup", [NO_LOOKUP]),
+        ("No key and no lookup, killed before the charge", [NO_LOOKUP, KILL_BEFORE]),
+        ("A lookup that returns `None`, killed before the charge", [KILL_BEFORE]),
+        ("The same, but the lookup raises `NotPerformed`", [KILL_BEFORE, PROVES_ABSENCE, NO_GRACE]),
     ],
 )
-def test_table_has_the_charges_of_the_killed_shop(rows: str, changes: list[tuple[str, str]]) -> None:
-    text = README.read_text(encoding="utf-8").replace("*", "")
-    quoted = {row.split(" | ")[1] for row in re.findall(rf"\n\| (?:{rows}).*", text)}
+def test_table_has_the_charges_of_the_killed_shop(case: str, changes: list[tuple[str, str]]) -> None:
+    text = (ROOT / "docs/reference/benchmarks.md").read_text(encoding="utf-8").replace("*", "")
+    quoted = text.split(f"\n| {case} | ")[1].split(" | ")[0]
     for old, new in changes:
         edit("shop.py", old, new)
 
@@ -112,4 +111,4 @@ def test_table_has_the_charges_of_the_killed_shop(rows: str, changes: list[tuple
     is_uncertain = "uncertain" in python("shop.py")
 
     charges = sum(FakeProvider("bank.db").deliveries().values())
-    assert quoted == {f"{charges}, uncertain" if is_uncertain else str(charges)}
+    assert quoted == (f"{charges}, uncertain" if is_uncertain else str(charges))

@@ -32,7 +32,7 @@ def examples(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Change to a directory with the programs of the README, the examples and `PAGES`, and return it."""
     monkeypatch.chdir(tmp_path)
     write_files(ROOT / "README.md")
-    assert sorted(file.name for file in tmp_path.glob("*.py")) == ["booking.py", "shop.py", "test_booking.py", "web.py"]
+    assert sorted(file.name for file in tmp_path.glob("*.py")) == ["shop.py", "web.py"]
     shutil.copytree(ROOT / "docs/examples/tickets", tmp_path, dirs_exist_ok=True)
     for name in SERVICES:
         shutil.copytree(ROOT / "docs/examples" / name, tmp_path / f"example_{name}")
