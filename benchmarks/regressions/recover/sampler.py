@@ -14,7 +14,6 @@ from collections import defaultdict
 from collections.abc import Callable, Generator
 from contextlib import closing
 from functools import partial
-from typing import Any
 
 import journal
 
@@ -101,13 +100,12 @@ def _commits(j: journal.Journal, events: int, workers: int, effect_seconds: floa
     """Yield the commits of one event at a time, with its append. Events that overlap would share some by chance."""
     with j.consumer("bank", intents=partial(_intents, _Bank(effect_seconds).send), concurrency=workers):
         for sample in itertools.count():
-            store: Any = getattr(j, "store", j)  # A baseline may have `stats` on the journal itself.
-            before = store.stats().commits
+            before = j.store.stats().commits
             for number in range(events):
                 event = j.append(f"order-{sample}-{number}", 1, op_id="charge")
                 j.wait_for_cursor("bank", event.position, timeout=TIMEOUT_SECONDS)
             time.sleep(1 / LIVE_PER_SECOND)  # The last commit is counted after it has become visible.
-            yield (store.stats().commits - before) / events
+            yield (j.store.stats().commits - before) / events
 
 
 def _live(j: journal.Journal, events: int, workers: int, effect_seconds: float) -> Samples:
