@@ -1,10 +1,8 @@
-"""Run two releases of the payouts in the guide to schema evolution on one journal."""
+"""Run two releases on one journal, to check what the guide to schema evolution says about `PayoutWithFee`."""
 
 import contextlib
-import shutil
-import sys
 from collections.abc import Callable, Iterator
-from importlib import import_module, invalidate_caches
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -13,24 +11,59 @@ import pytest
 import journal
 from journal import Committed, Intent, Journal, Reducer, Transaction
 from journal.errors import InvalidOperationError
-from tests.integration.docs.listings import apply_diffs, listings
+from tests.integration.docs.listings import listings
 from tests.integration.docs.pages import edit
 from tests.support import cli
 from tests.support.postgres import connect
 
 PAGE = "guides/schema-evolution.md"
+OLD_RELEASE = """\
+from dataclasses import dataclass
+from functools import partial
+
+from journal import Intent
+from journal.testing import FakeProvider
+
+bank = FakeProvider()
+
+@dataclass
+class Payout:
+    cents: int
+
+@dataclass
+class Closed:
+    pass
+
+Event = Payout | Closed
+
+def net_cents(payout):
+    return payout.cents
+
+def intents(event):
+    if not isinstance(event.data, Payout):
+        return []
+    transfer = (event.stream, net_cents(event.data))
+    return [Intent(event.effect_key("pay"), partial(bank.deliver, transfer))]
+"""
+CHANGES = """
+@dataclass
+class PayoutWithFee(Payout):
+    fee: int
+
+Event = Payout | PayoutWithFee | Closed
+
+def net_cents(payout):
+    return payout.cents - (payout.fee if isinstance(payout, PayoutWithFee) else 0)
+"""
 
 
 @pytest.fixture(autouse=True)
 def _files(tmp_path: Path) -> Iterator[None]:
     """Write the old release as `old_payouts.py`, and the new one as `payouts.py`."""
+    (tmp_path / "old_payouts.py").write_text(OLD_RELEASE, encoding="utf-8")
+    (tmp_path / "payouts.py").write_text(OLD_RELEASE + CHANGES, encoding="utf-8")
     with listings(PAGE, tmp_path):
-        shutil.copy("payouts.py", "old_payouts.txt")  # `apply_diffs` must only find one of them.
-        apply_diffs(PAGE)
-        Path("old_payouts.txt").rename("old_payouts.py")
-        invalidate_caches()
         yield
-        sys.modules.pop("old_payouts", None)
 
 
 @pytest.fixture

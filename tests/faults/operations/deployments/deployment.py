@@ -11,7 +11,7 @@ WAYS = ("stop and start", "rolling", "rollback")
 
 
 class Outcome(enum.IntEnum):
-    """How a deployment ends, from best to worst. The guide uses the same words."""
+    """How a deployment ends, from best to worst. The guide uses the same words, but "Won't start" for `REFUSED`."""
 
     WORKS = enum.auto()
     REFUSED = enum.auto()

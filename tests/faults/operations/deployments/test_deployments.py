@@ -22,8 +22,8 @@ ROLLING_ON_POSTGRES = ["New tag for a renamed field"]
 def guide_table() -> dict[str, Outcome]:
     guide = GUIDE.read_text()
     section = guide.partition("## Find your change")[2].partition("\n## ")[0]
-    _header, *rows = re.findall(r"^\| ([^|]+) \| (\w+)", section, re.MULTILINE)
-    return {name: Outcome[outcome.upper()] for name, outcome in rows}
+    _header, *rows = re.findall(r"^\| ([^|]+) \| (\w[^|]*) \|", section, re.MULTILINE)
+    return {name: Outcome.REFUSED if outcome == "Won't start" else Outcome[outcome.upper()] for name, outcome in rows}
 
 
 def campaign(names: list[str], *arguments: str) -> dict[str, Outcome]:
