@@ -253,7 +253,7 @@ def ask_for_results_directly() -> None:
 
 
 def record_as_declined(service: Service, key: tuple[str, str]) -> None:
-    """Follow the advice of the guide to sagas for a step that an old release never ran."""
+    """Record a decline for a step that an old release never ran."""
     declined = import_module("providers").Declined
 
     def decline() -> None:
