@@ -92,7 +92,7 @@ def test_rates_and_latencies_of_whole_requests_match() -> None:
 def test_throughput_in_the_readme_matches() -> None:
     one_stream, _, many_streams, *_ = saved("overview", "Equal work")
 
-    assert quotes("README.md", one_stream[4], many_streams[4])
+    assert quotes("README.md", one_stream[5], many_streams[5])
 
 
 def test_cost_of_a_mirror_matches() -> None:
