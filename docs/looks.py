@@ -9,7 +9,7 @@ import pathlib
 import re
 
 from mkdocs.config.defaults import MkDocsConfig
-from mkdocs.structure.files import File, Files
+from mkdocs.structure.files import File, Files, InclusionLevel
 
 README = pathlib.Path(__file__).parents[1] / "README.md"
 LINK_OUTSIDE_THE_SITE = re.compile(r"\[([^\]]*)\]\((?!docs/|https?://|#)[\w/.#-]+\)")
@@ -24,7 +24,7 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
     text = README.read_text(encoding="utf-8")
     text = LINK_OUTSIDE_THE_SITE.sub(r"\1", text)
     text = text.replace("](docs/", "](")
-    files.append(File.generated(config, "index.md", content=text))
+    files.append(File.generated(config, "index.md", content=text, inclusion=InclusionLevel.INCLUDED))
     return files
 
 
