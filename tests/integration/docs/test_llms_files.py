@@ -27,7 +27,7 @@ def test_both_files_start_with_the_readme_and_the_guide_to_a_service(tmp_path: p
     full_text = (tmp_path / "llms-full.txt").read_text(encoding="utf-8")
     titles = [read_title(ROOT / "docs" / name) for name in PAGES]
 
-    assert re.findall(r"^- \[(.*?)\]", index, re.MULTILINE) == [read_title(ROOT / "README.md"), *titles]
+    assert re.findall(r"^- \[(.*?)\]", index, re.MULTILINE) == ["Overview", *titles]
     assert [title for title in re.findall(r"^# (.*)", full_text, re.MULTILINE) if title in titles] == titles
     before_the_guides = full_text.partition(f"\n# {titles[0]}\n")[0]
     assert "pip install" in before_the_guides
