@@ -22,8 +22,8 @@ RAISE_LOCAL_LEVEL = """
 from msgspec.structs import replace
 from journal._backends.lmdb.format import HEADER_KEY
 from journal._backends.lmdb.store import LmdbStore
+from journal._base.format.packing import encode
 from journal._base.format.records import LEVEL
-from journal._base.storage import encode
 
 store = LmdbStore(location)
 header = encode(replace(store.header, level=LEVEL + 1))
