@@ -37,8 +37,8 @@ KEY = "charge-7"
 def charge_service(path: str, provider: FakeProvider, reconcile: Callable[[], Any] | None) -> None:
 
     def intents(_committed: journal.Committed) -> list[Intent]:
-        on_uncertain: Any = None if reconcile is None else "continue"
-        return [Intent(KEY, run=lambda: provider.deliver(KEY), reconcile=reconcile, on_uncertain=on_uncertain)]
+        options = {"idempotent": "forever"} if reconcile is None else {"on_uncertain": "continue"}
+        return [Intent(KEY, run=lambda: provider.deliver(KEY), reconcile=reconcile, **options)]
 
     with journal.open(path, grace=0) as j:
         j.append("orders", {"total": 300}, op_id="7")
@@ -391,8 +391,10 @@ def test_effect_unsettled_without_a_crash_is_reported_with_its_error(
     run: Callable[..., Any], reconcile: Callable[[], Any] | None, message: str
 ) -> None:
     provider = FakeProvider(deduplicates=True)
+    options = {"idempotent": "forever"} if reconcile is None else {}
+    service = partial(recover_two, run=partial(run, provider), reconcile=reconcile, **options)
 
-    report = crash_points(partial(recover_two, run=partial(run, provider), reconcile=reconcile), provider, points_max=1)
+    report = crash_points(service, provider, points_max=1)
 
     assert [(violation.number, violation.point) for violation in report.unsettled] == [(0, "")]
     with pytest.raises(AssertionError, match=f"unsettled: {message}"):
