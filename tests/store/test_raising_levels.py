@@ -24,12 +24,12 @@ from journal._backends.lmdb import format, levels, owners, store
 from journal._backends.lmdb.mirror import control
 
 for module in format, levels, owners, store, control:
-    module.LEVEL = 3
+    module.LEVEL = 4
 
 if location.startswith("postgresql:"):
     from journal._backends.postgres import owners, schema
 
-    owners.LEVEL = schema.LEVEL = 3
+    owners.LEVEL = schema.LEVEL = 4
 """
 
 STOP = "Stop that process and every other one that writes to it"
