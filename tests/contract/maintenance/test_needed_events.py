@@ -161,11 +161,36 @@ def test_uncertain_effect_of_an_unreadable_event_does_not_block_reset(j: Journal
     assert [effect.record.key for effect in j.admin.attention()] == [key]
 
 
-@pytest.mark.parametrize("name", [None, "orders"])
-def test_permanent_failure_does_not_block_reset(shop: Shop, name: str | None) -> None:
-    shop.order(DeclinedError(), name=name)
+def test_permanent_failure_that_no_cursor_can_resend_does_not_block_reset(shop: Shop) -> None:
+    shop.order(DeclinedError())
 
     assert shop.j.store.reset("cart") == 2
+
+
+@pytest.mark.parametrize("remedy, done", [("resend", ["charge", "ship"]), ("dismiss", []), ("past_failures", [])])
+def test_permanent_failure_blocks_the_reset_of_its_stream_until_someone_decides(
+    shop: Shop, remedy: str, done: list[str]
+) -> None:
+    shop.j.append("other", 1, op_id="1")
+    shop.j.recover("orders", intents=lambda _: [])
+    event = shop.order(DeclinedError(), name="orders")
+
+    error = refusal(shop.j.store.reset, "cart")
+    assert (error.key, shop.j.store.reset("other")) == (shop.key(event), 2)
+    assert error.reason.endswith("resend or dismiss it, or pass past_failures=True")
+    if remedy == "resend":
+        shop.j.admin.resolve(shop.key(event), NotPerformed("new card"), resend=True, **BY)
+        shop.recover("orders")
+    elif remedy == "dismiss":
+        shop.j.admin.dismiss_event("orders", event.position, **BY)
+
+    assert shop.j.store.reset("cart", past_failures=remedy == "past_failures") == 2
+    assert (shop.recover("orders").stopped, shop.done) == (None, done)
+
+
+def test_reset_rejects_past_failures_that_is_not_a_bool(j: Journal) -> None:
+    with pytest.raises(TypeError, match="past_failures"):
+        j.store.reset("cart", past_failures="no")
 
 
 def test_effect_resets_its_own_stream_once(j: Journal) -> None:
@@ -279,7 +304,7 @@ def test_failed_compensation_blocks_reset_and_compaction_past_failures_until_it_
     event = shop.order(DeclinedError(), name="orders")
 
     compaction = refusal(shop.j.store.compact, "cart", event.position, past_failures=True)
-    reset = refusal(shop.j.store.reset, "cart")
+    reset = refusal(shop.j.store.reset, "cart", past_failures=True)
 
     assert compaction.key == reset.key == shop.key(event, "release")
     assert shop.j.admin.dismiss_event("orders", event.position, **BY)
