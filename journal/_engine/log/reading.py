@@ -17,7 +17,7 @@ from typing import Final
 from journal._base import storage
 from journal._base.format import tables
 from journal._base.format.records import PrunedRecord, is_erased
-from journal._base.primitives.validation import check_int, check_optional_stream, check_stream
+from journal._base.primitives.validation import check_optional_stream, check_stream
 from journal._base.support.sizes import STREAM_BYTES_MAX
 from journal._engine.log import streams as log_streams
 from journal._engine.log.restores import check_not_lost
@@ -66,7 +66,8 @@ def floor(reader: storage.Reader, stream: str | None) -> Cursor:
 
 def check_range(stream: str | None, after: int) -> tuple[str | None, int]:
     """Return the valid `stream` and `after` arguments of `read` or `follow`."""
-    return check_optional_stream(stream), check_int(after, "cursor")
+    stream = check_optional_stream(stream)
+    return stream, log_streams.check_covers(after, "cursor", stream)
 
 
 def unless_lost(reader: storage.Reader, pages: Iterator[list[Committed]], cursor: int) -> Iterator[list[Committed]]:

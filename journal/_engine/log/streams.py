@@ -16,6 +16,8 @@ from journal._base.storage import Reader, Row, checked, in_key_order, prefix_end
 from journal._base.support.sizes import STREAM_BYTES_MAX
 from journal._engine.log.restores import check_not_lost
 from journal.errors import CompactedCursorError, InvalidCursorError
+from journal.values import Cursor
+from recovery import Settled
 
 
 class Epoch(msgspec.Struct, frozen=True, gc=False):
@@ -129,6 +131,17 @@ def check_in_log(reader: Reader, cursor: int, head: int | None = None) -> int:
 def cursor_reads(stream: str | None) -> list[Callable[[Reader], object]]:
     """Return the reads of `check_cursor`, for `read_ahead`."""
     return [lambda reader: reader.head(), lambda reader: _highest_epoch(reader, stream, BY_LAST_DROPPED)]
+
+
+def check_covers(cursor: int, name: str, stream: str | None) -> int:
+    """Return the argument `name` as a plain `int`. Raise if it's the cursor of a single stream other than `stream`."""
+    if isinstance(cursor, Cursor | Settled) and cursor.stream not in (None, stream):
+        raise ValueError(
+            f"this cursor only covers the stream {cursor.stream!r}, so you would miss the earlier events of other "
+            f"streams. Pass stream={cursor.stream!r}, and keep a separate cursor for anything else. If you do want to "
+            "leave out those events, convert the cursor with int()."
+        )
+    return check_int(cursor, name)
 
 
 def check_cursor(

@@ -155,9 +155,43 @@ def test_cursor_of_one_stream_is_refused_for_others(j: Journal, later_stream: st
     j.save_cursor("mails", j.recover(0, intents=no_intents, stream="orders"))
 
     with pytest.raises(ValueError, match="belongs to stream 'orders'"):
-        j.save_cursor("mails", j.recover(j.cursor("mails"), intents=no_intents, stream=later_stream))
+        j.save_cursor("mails", j.recover(int(j.cursor("mails")), intents=no_intents, stream=later_stream))
 
     assert positions_and_streams(j) == [(2, "orders")]
+
+
+@pytest.mark.parametrize("later_stream", [None, "refunds"])
+def test_saved_cursor_of_one_stream_only_continues_that_stream(j: Journal, later_stream: str | None) -> None:
+    sent: list[str] = []
+
+    def mails(event: Any) -> list[Intent]:
+        return [Intent(event.effect_key("mail"), partial(sent.append, event.op_id))]
+
+    j.append("refunds", 1, op_id="refund")
+    j.append("orders", 1, op_id="first order")
+    j.recover("mails", intents=mails, stream="orders")
+    j.append("orders", 1, op_id="second order")
+    cursor = j.cursor("mails")
+
+    with pytest.raises(ValueError, match="Pass stream='orders', and keep a separate cursor"):
+        j.recover(cursor, intents=mails, stream=later_stream)
+    with pytest.raises(ValueError, match="only covers"):
+        list(j.read(later_stream, after=cursor))
+    with pytest.raises(ValueError, match="only covers"):
+        j.save_cursor("copy", cursor, stream="refunds")
+
+    j.recover(cursor, intents=mails, stream="orders")
+    j.recover(0, intents=mails, stream="refunds")
+    assert sent == ["first order", "second order", "refund"]
+    assert [event.op_id for event in j.read(after=int(cursor))] == ["second order"]
+
+
+def test_copy_of_a_saved_cursor_keeps_its_stream(j: Journal) -> None:
+    j.save_cursor("mails", j.append("orders", 1, op_id="order").position, stream="orders")
+
+    j.save_cursor("copy", j.cursor("mails"))
+
+    assert (j.cursor("copy").stream, j.cursor("unknown").stream, j.head().stream) == ("orders", None, None)
 
 
 def test_passed_stream_overrides_that_of_the_recovery(j: Journal) -> None:

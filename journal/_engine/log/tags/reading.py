@@ -18,7 +18,7 @@ from journal._base.primitives.validation import check_bool, check_int, check_lim
 from journal._base.storage import PAGE_RECORDS, OperationPage, Reader, read_ahead
 from journal._engine.log.hooks import Hooks, as_hook
 from journal._engine.log.reading import Scan, compacted_for_tag, unless_lost
-from journal._engine.log.streams import check_cursor, find_compacted, read_floor
+from journal._engine.log.streams import check_covers, check_cursor, find_compacted, read_floor
 from journal._engine.log.tags import marks
 from journal._engine.log.tags.building import TagScan, build
 from journal.errors import CompactedCursorError, CorruptRecordError, InvalidOperationError
@@ -57,7 +57,7 @@ class TagSelection:
         self._declared = declared
         self._value = tagged.value
         self._value_key = tag_value_key(name, tagged.value)
-        self._after = check_int(after, "cursor")
+        self._after = check_covers(after, "cursor", None)
         self._through = _NO_POSITION - 1
         if before is not None:
             self._through = min(check_int(before, "before", 0) - 1, self._through)
