@@ -6,15 +6,15 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from journal import EffectFailedError, Journal, Key, NotPerformed
-from journal._base.format.records import ACCEPTED, VIA_RUN, StoredEffectEvent
+from journal import EffectFailedError, Intent, Journal, Key, NotPerformed
+from journal._base.format.records import ACCEPTED, INTENT, VIA_RUN, StoredEffectEvent
 from journal._engine.effects import late_records
 from journal.admin import Admin
 from journal.errors import EffectConflictError, EffectPrunedError, InvalidCompactionError
 from tests.support.incident import report_success_late
 from tests.support.journals import accept, leave_open, leave_uncertain
 from tests.support.operators import BY
-from tests.support.stubs import Clock
+from tests.support.stubs import Clock, Stub
 
 
 @pytest.fixture
@@ -88,6 +88,42 @@ def test_erasure_removes_the_result_of_an_acknowledged_duplicate(j: Journal, adm
     admin.erase_stream("orders", **BY)
 
     assert "ch-late" not in repr(list(j.store.log()))
+
+
+def finish_first_attempt(j: Journal, intent: StoredEffectEvent) -> str:
+    """Let an attempt return an address, and return the text of the whole log."""
+    late_records.postpone(j._handle.ctx, intent, replace(intent, phase=ACCEPTED, via=VIA_RUN, proof=b'"1 Elm Street"'))
+    j._run(late_records.commit_unsent(j._handle.ctx, intent.key))
+    return repr(list(j.store.log()))
+
+
+def first_intent(j: Journal) -> StoredEffectEvent:
+    return next(row.record for row in j._store.read_log(0, 9) if getattr(row.record, "phase", None) is INTENT)
+
+
+def test_uncertain_effect_that_was_erased_while_it_had_no_content_gets_none_later(j: Journal, admin: Admin) -> None:
+    leave_uncertain(j, "label")
+    admin.erase_effect("label", **BY)
+
+    assert "Elm Street" not in finish_first_attempt(j, first_intent(j))
+    assert (j.store.history("label")[-1].phase, list(j.store.verify())) == ("late", [])
+
+
+@pytest.mark.parametrize("is_pruned", [False, True])
+def test_duplicate_that_arrives_after_its_event_was_erased_is_listed_without_its_result(
+    j: Journal, admin: Admin, is_pruned: bool
+) -> None:
+    j.append("orders", {"to": "ann"}, op_id="a")
+    send = Stub(NotPerformed(), None)
+    for _ in range(2):
+        j.recover(0, intents=lambda _: [Intent("label", send)])
+    intent = first_intent(j)
+    admin.erase_stream("orders", **BY)
+    if is_pruned:
+        assert j.store.prune_effects(older_than=timedelta(0)) == 1
+
+    assert "Elm Street" not in finish_first_attempt(j, intent)
+    assert [duplicate.result for duplicate in admin.duplicates()] == [None]
 
 
 @pytest.mark.parametrize("attempts", [1, 2])

@@ -1,5 +1,7 @@
 """Erasure removes content from the store, and lets nothing run again."""
 
+import contextlib
+import threading
 from collections.abc import Callable
 from datetime import timedelta
 from pathlib import Path
@@ -8,9 +10,10 @@ from typing import Any
 import pytest
 
 import journal
-from journal import AlreadyCommitted, Committed, Intent, Journal, Key, NotPerformed, Uncertain
+from journal import Accepted, AlreadyCommitted, Committed, Intent, Journal, Key, NotPerformed, Uncertain
 from journal._base.format.packing import pack_u64
 from journal._base.format.tables import REFUSED
+from journal._ops.retention import erasure
 from journal.admin import Admin
 from journal.errors import EffectConflictError, EffectPrunedError, InvalidCompactionError
 from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain
@@ -19,7 +22,8 @@ from tests.support.outbox import stored_entry
 from tests.support.postgres import sql
 from tests.support.races import Races
 from tests.support.rows import commit
-from tests.support.stubs import Clock, Stub
+from tests.support.stubs import Clock, RecordingLogger, Stub
+from tests.support.threads import BackgroundCall, wait_until
 
 MARKER = "bob@example.org"
 LAST = journal.Reducer(str, lambda _, event: str(event), str, snapshot_every=1)
@@ -178,6 +182,61 @@ def test_stream_erasure_covers_snapshots_old_epochs_and_effects(path: Path) -> N
         assert not is_stored(path)
         j.store.reset("bob")
         assert j.load("bob").state == ""
+
+
+class HungMail:
+    """Leaves a mail running on a host that is taken for dead. `finish` lets it return an address."""
+
+    def __init__(self, j: Journal) -> None:
+        self._may_return = threading.Event()
+        self.key = j.append("bob", 1, op_id="1").effect_key("mail")
+        self._call = BackgroundCall(lambda: self._recover(j))
+        wait_until(lambda: j.get_effect(self.key))
+
+    def _recover(self, j: Journal) -> None:
+        with contextlib.suppress(EffectPrunedError):
+            j.recover(0, intents=lambda _: [Intent(self.key, lambda: self._may_return.wait() and MARKER)])
+
+    def finish(self) -> None:
+        self._may_return.set()
+        self._call.result()
+
+
+@pytest.mark.slow
+@pytest.mark.postgres
+@pytest.mark.parametrize("outcome", [Uncertain(), Accepted(None)], ids=["uncertain", "accepted"])
+@pytest.mark.parametrize("erased", ["stream", "effect"])
+def test_result_that_arrives_after_the_erasure_is_recorded_without_content(
+    postgres_url: str, erased: str, outcome: Any
+) -> None:
+    log = RecordingLogger()
+    with journal.open(postgres_url, create=True, logger=log) as j:
+        hung = HungMail(j)
+        try:
+            j.admin.resolve(hung.key, outcome, **BY)
+            if erased == "stream":
+                j.admin.erase_stream("bob", **BY)
+            else:
+                j.admin.erase_effect(hung.key, **BY)
+        finally:
+            hung.finish()
+
+        assert (j.store.history(hung.key)[-1].phase, list(j.store.verify())) == ("late", [])
+        (line,) = log.named("effect_reported_late")
+        assert (is_stored(postgres_url), MARKER in repr(line)) == (False, False)
+
+
+@pytest.mark.slow
+@pytest.mark.postgres
+def test_result_that_arrives_during_the_erasure_is_erased(postgres_url: str, races: Races) -> None:
+    with journal.open(postgres_url, create=True) as j:
+        hung = HungMail(j)
+        j.admin.resolve(hung.key, Uncertain(), **BY)
+        races.after(erasure._Plan, "make", hung.finish)
+
+        j.admin.erase_effect(hung.key, **BY)
+
+        assert (j.store.history(hung.key)[-1].phase, is_stored(postgres_url)) == ("late", False)
 
 
 @pytest.mark.slow
