@@ -149,6 +149,80 @@ def test_missing_effects_are_acknowledged_only_after_the_confirmation(shop: Shop
     assert (shop.j.admin.acknowledge_lost(**BY), health(shop)) == (1, "clear")
 
 
+def bill(shop: Shop, *, has_own_keys: bool = False) -> None:
+    def charges(event: Committed) -> list[Intent]:
+        key = f"charge-{event.op_id}" if has_own_keys else event.effect_key("charge")
+        sale = event.op_id
+        return [Intent(key, lambda: shop.send(sale), reconcile=lambda: sale if sale in shop.sent else None)]
+
+    shop.j.recover("billing", intents=charges)
+
+
+def sell_and_lose(shop: Shop, *, has_own_keys: bool = False) -> None:
+    """Charge for a sale, and lose both in a restore."""
+    bill(shop)
+    shop.back_up()
+    shop.j.append("sales", Placed(), op_id="7")
+    bill(shop, has_own_keys=has_own_keys)
+    shop.restore()
+    shop.j.admin.confirm_restored(logs=shop.logs, **BY)
+
+
+def check_acknowledgement_waits_for_billing(shop: Shop) -> None:
+    with pytest.raises(ValueError, match=r"'billing' hasn't caught up.*Let it catch up, and try again"):
+        shop.j.admin.acknowledge_lost(**BY)
+    shop.close()
+    status = run("status", shop.location).stdout
+    assert ("may still redo" in status, "--lost" in status) == (True, False)
+
+
+@pytest.mark.parametrize("sale", ["in the backup", "resubmitted", "resubmitted after the release"])
+def test_effect_that_a_consumer_will_redo_cannot_be_acknowledged_as_lost(shop: Shop, sale: str) -> None:
+    has_own_keys = sale != "resubmitted after the release"
+    if sale == "in the backup":
+        bill(shop)
+        shop.j.append("sales", Placed(), op_id="7")
+        shop.back_up()
+        bill(shop, has_own_keys=True)
+        shop.restore()
+        shop.j.admin.confirm_restored(logs=shop.logs, **BY)
+    else:
+        sell_and_lose(shop, has_own_keys=has_own_keys)
+    if sale == "resubmitted after the release":
+        shop.j.admin.release(give_up=True, **BY)
+    shop.j.append("sales", Placed(), op_id="7")
+    shop.j.admin.release(**BY)
+
+    check_acknowledgement_waits_for_billing(shop)
+    bill(shop, has_own_keys=has_own_keys)
+
+    assert (shop.j.admin.acknowledge_lost(**BY), shop.sent, health(shop)) == (0, ["7"], "clear")
+
+
+def test_consumer_that_fails_at_a_new_event_blocks_the_acknowledgement(shop: Shop) -> None:
+    sell_and_lose(shop)
+    shop.j.admin.release(give_up=True, **BY)
+    shop.j.append("other sales", Placed(), op_id="8")
+    with pytest.raises(KeyError):
+        shop.j.recover("billing", intents=Stub(KeyError("address")))
+
+    check_acknowledgement_waits_for_billing(shop)
+    bill(shop)
+
+    assert (shop.j.admin.acknowledge_lost(**BY), shop.sent) == (1, ["7", "8"])
+
+
+def test_new_event_that_waits_for_the_next_scheduled_run_does_not_block_the_acknowledgement(shop: Shop) -> None:
+    sell_and_lose(shop)
+    shop.j.admin.release(give_up=True, **BY)
+    shop.j.append("sales", Placed(), op_id="8")
+    shop.clock.advance(3_000)
+
+    assert shop.j.admin.acknowledge_lost(**BY) == 1
+    bill(shop)
+    assert shop.sent == ["7", "8"]
+
+
 def test_one_effect_is_acknowledged_by_its_key(shop: Shop) -> None:
     shop.lose(lambda: [shop.j.effect(("mail", number), run=shop.send) for number in (1, 2)])
     shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")

@@ -43,7 +43,12 @@ def test_nothing_gives_the_all_clear_until_a_missing_effect_is_acknowledged(tmp_
     assert "still holds a stream" in run(*acknowledge).stderr
 
     assert run("store", "release", copy, "orders", "--reason", "nobody has the request").exit_code == 0
-    check_reports(copy, notice="Missing since the restore", gauges={"missing_effects", "needs_operator"})
+    check_reports(copy, notice="may still redo these effects", gauges={"missing_effects", "needs_operator"})
+    assert "'mails' hasn't caught up" in run(*acknowledge).stderr
+
+    with journal.open(copy) as j:
+        j.recover("mails", intents=lambda _: [])
+    check_reports(copy, notice="journal effects acknowledge", gauges={"missing_effects", "needs_operator"})
 
     assert "acknowledged 1 missing effect" in run(*acknowledge).stdout
     check_reports(copy, notice="journal was restored", gauges=set())
