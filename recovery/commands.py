@@ -30,8 +30,9 @@ class Execute:
         command: A module-level function, as in `Journal.execute`.
         *arguments: The command's arguments after the transaction, as in `Journal.execute`.
         name: Tells the command from the others of this event, in all consumers. If you change it, a replay runs the
-            command again. Within an event, an identical repeat runs once, and a different command with the same name
-            raises `ValueError`. If two named consumers use one name for different commands, the second one stops.
+            command again. Using a name twice in one event raises `ValueError`, unless a handler repeats an earlier
+            command exactly. If two named consumers use one name, an identical command runs once, and a different
+            one stops the second consumer.
         actor: The user or service that appends the command's events.
         on_refused: A function that returns what to run *instead of* the rest of the event if the command raises
             `Refused`. It returns anything that `intents` may, such as `[]` to end the event. The refusal is stored

@@ -31,7 +31,7 @@ class Agency:
         errors: What the next requests for each action raise.
         handled: The argument of each call of the charge's handler.
         charge_options: Overrides the options of the charge, as a deployment would.
-        request: The `request` of every step. Two consumers need one to share their effects.
+        is_shared: Whether every step is `shared`, as two consumers need for the same trip.
     """
 
     def __init__(self, j: Journal) -> None:
@@ -41,7 +41,7 @@ class Agency:
         self.errors: dict[str, list[Exception]] = defaultdict(list)
         self.handled: list[EffectFailedError] = []
         self.charge_options: dict[str, Any] = {}
-        self.request: str | None = None
+        self.is_shared = False
         self.intents: Callable[[Committed], Any] = self.trip
         self._active: set[tuple[str, str]] = set()
 
@@ -66,7 +66,7 @@ class Agency:
             "run": partial(self._send, event.stream, action),
             "reconcile": partial(self._find, event.stream, action),
             "permanent": Declined,
-            "request": self.request,
+            "shared": self.is_shared,
         }
         return Intent(**defaults | options)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Generator, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
@@ -26,6 +26,7 @@ class Turn:
     Attributes:
         known_path: The keys of the steps that the event's turns have reached so far. All its turns share this list.
         path: The keys that this turn has reached.
+        copies: Each intent with its disturbed copy, by the intent's `id`, which can't be reused while it is kept here.
     """
 
     history: History
@@ -34,6 +35,7 @@ class Turn:
     event: Committed
     known_path: list[Key]
     path: list[Key] = field(default_factory=list)
+    copies: dict[int, tuple[Intent, Intent]] = field(default_factory=dict)
 
     def watch(self, function: Callable[[Any], object], argument: object) -> Any:
         """Call `intents` or a handler, and return its steps with the surprises in place."""
@@ -42,20 +44,30 @@ class Turn:
             steps = iter(partial(self.history.call, anext, steps, _END), _END)
         if not isinstance(steps, Iterable):
             return steps  # The journal has the best message for this mistake, and for that of a step's type.
-        return self._watch_steps(steps)
+        return self._watch_steps(iter(steps))
 
-    def _watch_steps(self, steps: Iterable[object]) -> Iterator[object]:
-        for step in steps:
+    def _watch_steps(self, steps: Iterator[object]) -> Generator[object, None, object]:
+        while True:
+            try:
+                step = next(steps)
+            except StopIteration as end:
+                self._reach(_END)
+                return end.value  # The journal checks that it has no intents.
             if isinstance(step, Execute):
                 yield from self._watch_command(step)
             elif isinstance(step, Intent):
-                self._reach(step.key)
-                self.network.tell_if_expired(step.key)
-                disturbed = self.network.disturb(step, self.meanwhile)
-                yield replace(disturbed, on_permanent_failure=self._watched(step.on_permanent_failure))
+                yield self._watch_intent(step)
             else:
                 yield step
-        self._reach(_END)
+
+    def _watch_intent(self, intent: Intent) -> Intent:
+        self._reach(intent.key)
+        self.network.tell_if_expired(intent.key)
+        if id(intent) not in self.copies:  # The journal recognizes a handler's repeat of a step by its identity.
+            disturbed = self.network.disturb(intent, self.meanwhile)
+            watched = replace(disturbed, on_permanent_failure=self._watched(intent.on_permanent_failure))
+            self.copies[id(intent)] = intent, watched
+        return self.copies[id(intent)][1]
 
     def _watch_command(self, command: Execute) -> Iterator[Execute]:
         is_new = len(self.path) == len(self.known_path)

@@ -50,7 +50,7 @@ class Service:
             raise self.errors[step]
 
     def intent(self, step: str) -> Intent:
-        options = {"idempotent": "forever", "permanent": DeclinedError, "request": step, **self.options.get(step, {})}
+        options = {"idempotent": "forever", "permanent": DeclinedError, "shared": True, **self.options.get(step, {})}
         return Intent(step, partial(self.send, step), **options)
 
     def steps(self, *steps: str) -> Intents:

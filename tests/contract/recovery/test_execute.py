@@ -181,10 +181,26 @@ def test_replay_stores_nothing_after_a_rename_and_a_new_argument(shop: Shop, cur
     assert (settled.stopped, settled.reused, shop.stock) == (None, 1, ["reserved for order-1"])
 
 
-def test_identical_repeat_runs_once(shop: Shop) -> None:
-    shop.run(Execute(note, "stock", "a", name="note"), Execute(note, "stock", "a", name="note"))
+def test_equal_commands_with_one_name_raise_until_the_second_name_changes(shop: Shop) -> None:
+    def lines(*names: str) -> Callable[[Committed], Iterator[Execute]]:
+        return lambda event: (Execute(note, "stock", "a", name=name) for name in names if event.data == "placed")
 
-    assert shop.stock == ["a"]
+    with pytest.raises(ValueError, match="change only the second name"):
+        shop.j.recover("orders", intents=lines("note", "note"))
+
+    assert shop.j.recover("orders", intents=lines("note", "note 2")).stopped is None
+    assert shop.stock == ["a", "a"]
+
+
+def test_handler_may_repeat_an_earlier_command_only_exactly(shop: Shop) -> None:
+    def order(text: str) -> list[Execute]:
+        again = Execute(note, "stock", text, name="note")
+        return [Execute(note, "stock", "a", name="note"), Execute(refuse, name="pay", on_refused=lambda _: [again])]
+
+    with pytest.raises(ValueError, match="two commands of this event"):
+        shop.run(*order("b"))
+
+    assert (shop.run(*order("a")).stopped, shop.stock) == (None, ["a"])
 
 
 def test_consumers_share_a_name_only_for_an_identical_command(shop: Shop) -> None:
@@ -204,9 +220,8 @@ def test_commands_of_two_modules_are_different_although_their_names_are_equal(sh
     other_note.__module__, other_note.__qualname__ = "shipping", "note"
     ours, theirs = (Execute(command, "stock", "a", name="note") for command in (note, other_note))
 
-    with pytest.raises(ValueError, match="two different commands"):
-        shop.run(ours, theirs)
-    shop.run(ours)
+    with pytest.raises(ValueError, match="two commands of this event"):
+        shop.run(ours, Execute(refuse, name="pay", on_refused=lambda _: [theirs]))
 
     assert "has run another command" in str(error_of(shop.run(theirs, cursor="mails", start="beginning")))
 
@@ -247,7 +262,7 @@ async def async_command(_tx: Transaction) -> None:
         (Execute(refuse, name=""), ValueError, "name of an Execute must not be empty"),
         (Execute(refuse, name=7), TypeError, "name of an Execute must be a str"),
         (Execute(refuse, name="a", on_refused=[]), TypeError, "on_refused must be a function"),
-        (Execute(refuse, name="note"), ValueError, "two different commands of this event have the name 'note'"),
+        (Execute(refuse, name="note"), ValueError, "two commands of this event have the name 'note'"),
     ],
 )
 def test_mistake_in_a_list_raises_before_anything_runs(

@@ -359,7 +359,7 @@ def test_record_decides_whether_the_handler_is_called(
     agency: Agency, form: Any, *, was_handled: bool, has_handler: bool, caller: str, reason: str | None, is_called: bool
 ) -> None:
     agency.intents = lambda event: form([agency.charge(event), agency.step(event, "tickets")])
-    agency.request = "the same trip"
+    agency.is_shared = True
     agency.charge_options = {} if was_handled else WITHOUT_HANDLER
     agency.recover()
     agency.handled.clear()

@@ -5,12 +5,13 @@ from functools import partial
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from journal import Committed, Intent, Journal, NotPerformed, Settled
 from journal.errors import EffectConflictError
 from tests.support.journals import wait_for_waiters
 from tests.support.operators import BY
-from tests.support.stubs import RecordingLogger, Stub, unused
+from tests.support.stubs import Stub, unused
 from tests.support.threads import BackgroundCall, BlockingStub
 
 
@@ -19,13 +20,8 @@ class DeclinedError(Exception):
 
 
 @pytest.fixture
-def log() -> RecordingLogger:
-    return RecordingLogger()
-
-
-@pytest.fixture
-def j(open_journal: Callable[..., Journal], log: RecordingLogger) -> Journal:
-    opened = open_journal(logger=log)
+def j(open_journal: Callable[..., Journal]) -> Journal:
+    opened = open_journal()
     opened.append("order", "placed", op_id="request")
     return opened
 
@@ -45,48 +41,77 @@ def conflict_of(settled: Settled) -> str:
     return settled.stopped.error.reason
 
 
+@pytest.mark.parametrize("sellers", [["ann", "bob"], ["ann", "ann"]], ids=["two sellers", "equal lines"])
 @pytest.mark.parametrize("container, paid_before", [(list, []), (iter, ["ann"])])
-def test_loop_with_one_key_raises_until_the_second_key_changes(j: Journal, container: Any, paid_before: Any) -> None:
+def test_loop_with_one_key_raises_until_the_second_key_changes(
+    j: Journal, container: Any, paid_before: list[str], sellers: list[str]
+) -> None:
     paid: list[str] = []
 
-    def payouts(names: dict[str, str], event: Committed) -> Any:
-        return container([Intent(event.effect_key(names[seller]), partial(paid.append, seller)) for seller in names])
+    def payouts(names: list[str], event: Committed) -> Any:
+        return container(
+            Intent(event.effect_key(name), partial(paid.append, seller), request=event.data)
+            for name, seller in zip(names, sellers, strict=True)
+        )
 
     with pytest.raises(ValueError, match="change only the second key"):
-        j.recover("payouts", intents=partial(payouts, {"ann": "payout", "bob": "payout"}))
+        j.recover("payouts", intents=partial(payouts, ["payout", "payout"]))
     assert paid == paid_before
-    assert j.recover("payouts", intents=partial(payouts, {"ann": "payout", "bob": "payout to bob"})).stopped is None
-    assert paid == ["ann", "bob"]
+    assert j.recover("payouts", intents=partial(payouts, ["payout", "payout 2"])).stopped is None
+    assert paid == sellers
 
 
-@pytest.mark.parametrize("requests", [(1, None), (None, 1)])
-def test_one_request_does_not_make_two_intents_one(j: Journal, requests: tuple[Any, Any]) -> None:
-    with pytest.raises(ValueError, match="pass the same request= to both"):
-        j.recover(0, intents=lambda _: [Intent("pay", unused(), request=each) for each in requests])
-    assert j.get_effect("pay") is None
+@pytest.mark.parametrize("is_in_handler", [False, True])
+def test_one_intent_that_reads_a_loop_variable_raises(j: Journal, is_in_handler: bool) -> None:
+    paid: list[str] = []
+
+    def payouts(_: object) -> Iterator[Intent]:
+        payout = Intent("payout", lambda: paid.append(seller))
+        for seller in ("ann", "bob"):  # noqa: B007 - the lambda reads it
+            yield payout
+
+    charge = Intent("charge", Stub(DeclinedError()), permanent=DeclinedError, on_permanent_failure=payouts)
+    with pytest.raises(ValueError, match="the second would never run"):
+        j.recover("payouts", intents=(lambda _: [charge]) if is_in_handler else payouts)
+    assert (paid, j.cursor("payouts")) == (["ann"], 0)
 
 
-def test_equal_partials_and_equal_requests_are_one_effect(j: Journal) -> None:
-    pay, mail = Stub("paid"), Stub("sent")
-    intents = [Intent("pay", partial(pay, partial(str, "ann"), cents=5)) for _ in range(2)]
-    intents += [Intent("mail", partial(mail, copy), request="welcome") for copy in range(2)]
-    assert j.recover(0, intents=lambda _: intents).ran == 2
-    assert (pay.count, mail.count) == (1, 1)
+@pytest.mark.parametrize("marks", [(False, False), (True, False), (False, True)])
+@pytest.mark.parametrize("container", [list, iter])
+def test_two_intents_are_one_effect_once_both_are_shared(j: Journal, container: Any, marks: Any) -> None:
+    mail = Stub("sent")
+
+    def mails(marks: Any, _: Committed) -> Any:
+        return container(Intent("mail", mail, request="welcome", shared=each) for each in marks)
+
+    with pytest.raises(ValueError, match="pass shared=True to both"):
+        j.recover("mails", intents=partial(mails, marks))
+    assert j.recover("mails", intents=partial(mails, (True, True))).stopped is None
+    assert mail.count == 1
 
 
-def test_handler_that_returns_an_earlier_step_needs_a_request(j: Journal) -> None:
+def test_shared_intents_with_different_requests_conflict(j: Journal) -> None:
+    intents = [Intent("pay", Stub("paid"), request=5, shared=True), Intent("pay", unused(), request=9, shared=True)]
+    assert "different request" in conflict_of(j.recover(0, intents=lambda _: intents))
+
+
+@pytest.mark.parametrize("container", [list, iter])
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_handler_may_return_an_earlier_intent_but_not_a_copy(j: Journal, container: Any, is_nested: bool) -> None:
     reserve, second_card = Stub("seat"), Stub("receipt")
+    reservation = Intent("reserve", reserve, request="seat 7")
 
-    def steps(request: Any, _: Committed) -> Iterator[Intent]:
-        def with_second_card(_: object) -> list[Intent]:
-            return [Intent("reserve", partial(reserve, "again"), request=request), Intent("card 2", second_card)]
+    def declined(key: str, *instead: Intent) -> Intent:
+        decline = Stub(DeclinedError())
+        return Intent(key, decline, permanent=DeclinedError, on_permanent_failure=lambda _: container(instead))
 
-        yield Intent("reserve", reserve, request=request)
-        yield Intent("card 1", Stub(DeclinedError()), permanent=DeclinedError, on_permanent_failure=with_second_card)
+    def order(again: Intent, _: Committed) -> Any:
+        steps = [reservation, declined("card 1", again, Intent("card 2", second_card))]
+        return container([declined("voucher", *steps)] if is_nested else steps)
 
-    with pytest.raises(ValueError, match="pass the same request= to both"):
-        j.recover("orders", intents=partial(steps, None))
-    assert j.recover("orders", intents=partial(steps, "seat 7")).stopped is None
+    with pytest.raises(ValueError, match="pass shared=True to both"):
+        j.recover("orders", intents=partial(order, replace(reservation)))
+    assert j.recover("orders", intents=partial(order, reservation)).stopped is None
     assert (reserve.count, second_card.count) == (1, 1)
 
 
@@ -131,26 +156,24 @@ def test_cursor_stops_after_waiting_for_anothers_attempt(j: Journal, outcome: An
     assert conflict_of(text.result()).startswith("consumer 'mail'")
 
 
-def test_renamed_cursor_reuses_its_effects_once_the_old_one_is_deleted(j: Journal, log: RecordingLogger) -> None:
+def test_renamed_cursor_reuses_its_effects_once_the_old_one_is_deleted(j: Journal) -> None:
     mail = Stub("sent")
     send(j, "mail", mail)
     assert "delete the other cursor" in conflict_of(send(j, "mails", mail))
     j.admin.move_cursor("mail", None, **BY)
     assert send(j, "mails", mail).reused == 1
     assert mail.count == 1
-    assert not log.named("effect_shared")
 
 
-@pytest.mark.parametrize("first_request, lines", [(None, 1), ("welcome", 0)])
-def test_request_lets_two_cursors_share_an_effect(
-    j: Journal, log: RecordingLogger, first_request: Any, lines: int
-) -> None:
-    mail = Stub("sent")
-    send(j, "mail", mail, request=first_request)
-    assert "pass the same request= in both" in conflict_of(send(j, "audit", mail))
-    assert send(j, "audit", mail, request="welcome").reused == 1
-    assert mail.count == 1
-    assert len(log.named("effect_shared")) == lines
+@pytest.mark.parametrize("requests", [(None, None), (None, "order"), ("order", None), ("order", "order")])
+@pytest.mark.parametrize("outcomes", [["sent"], [NotPerformed(), "sent"]], ids=["accepted", "unfinished"])
+def test_two_cursors_share_an_effect_only_with_shared(j: Journal, requests: Any, outcomes: list[Any]) -> None:
+    mail = Stub(*outcomes)
+    send(j, "mail", mail, request=requests[0])
+    assert "pass shared=True in both" in conflict_of(send(j, "audit", unused(), request=requests[1]))
+    assert send(j, "audit", mail, request=requests[1], shared=True).stopped is None
+    assert send(j, "mail", mail, request=requests[0], shared=True).stopped is None
+    assert mail.count == len(outcomes)
 
 
 def test_different_requests_are_not_blamed_on_the_other_cursor(j: Journal) -> None:

@@ -43,7 +43,7 @@ class Service:
 
         def intents(event: Committed) -> list[Intent]:
             return [
-                Intent(event.effect_key(step), partial(self.send, step), idempotent=3600, request=step)
+                Intent(event.effect_key(step), partial(self.send, step), idempotent=3600, shared=True)
                 for step in STEPS[name]
             ]
 

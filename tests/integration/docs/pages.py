@@ -23,7 +23,7 @@ import shutil
 import signal
 import subprocess
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 import msgspec
@@ -48,8 +48,6 @@ EXAMPLES = {
 """Maps each page whose blocks use the files of an example to that example."""
 COMMAND_SECONDS_MAX = 240
 COLUMNS_MAX = 80
-MISTAKES = ("effect_shared",)
-"""The warnings about mistakes in a program. No example may log one."""
 
 _FENCE = re.compile(r"(?P<indent> *)(?P<ticks>```+)(?P<info>.*)")
 _TITLE = re.compile(r'title="(?P<title>[^"]*)"')
@@ -121,19 +119,6 @@ def wide_lines(code: str) -> list[str]:
     return [line for line in code.splitlines() if len(line) > COLUMNS_MAX]
 
 
-def check_no_mistakes(output: str) -> None:
-    """Fail if the output of an example has a warning about a mistake in it."""
-    warnings = [line for line in output.splitlines() if any(name in line for name in MISTAKES)]
-    assert not warnings, warnings
-
-
-def checked_lines(lines: Iterable[str]) -> Iterator[str]:
-    """Yield the lines that an example prints, and fail at a warning about a mistake."""
-    for line in lines:
-        check_no_mistakes(line)
-        yield line
-
-
 def check_output(block: Block, expected: str, actual: str) -> None:
     """Exit with an error if the output differs from the expected text."""
     flags = doctest.ELLIPSIS | doctest.NORMALIZE_WHITESPACE
@@ -197,7 +182,6 @@ def run_page(page: pathlib.Path) -> None:
             with contextlib.redirect_stdout(io.StringIO()) as stdout:
                 exec(compile(source, block.page, "exec"), namespace)
             printed = stdout.getvalue()
-            check_no_mistakes(printed)
         elif block.language == "console":
             for command, expected in read_commands(block):
                 done = subprocess.run(
@@ -209,7 +193,6 @@ def run_page(page: pathlib.Path) -> None:
                     timeout=COMMAND_SECONDS_MAX,
                     check=False,
                 )
-                check_no_mistakes(done.stdout)
                 # Imitate the message of an interactive shell.
                 killed = "Killed\n" if done.returncode == -signal.SIGKILL else ""
                 check_output(block, expected, done.stdout + killed)

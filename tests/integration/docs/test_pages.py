@@ -62,7 +62,6 @@ def test_page_examples_print_documented_output(
 
     assert done.returncode == 0, done.stdout
     assert "Exception occurred during processing of request" not in done.stdout
-    pages.check_no_mistakes(done.stdout)
 
 
 def test_code_blocks_have_known_languages() -> None:

@@ -579,6 +579,27 @@ def with_work(use: Callable[[Journal, Work, Any], object]) -> Callable[[Journal,
     return scenario
 
 
+def test_generator_that_returns_an_intent_is_reported() -> None:
+    def intents(charges: Any, event: Committed) -> Any:
+        yield from ()
+        return charges(event)
+
+    assert "returned intents instead of yielding" in report_of(with_work(lambda j, work, c: work(partial(intents, c))))
+
+
+def test_handler_may_return_an_earlier_intent_again() -> None:
+    def scenario(j: Journal, work: Work) -> None:
+        bank = Bank(work.clock)
+        bank.decline()
+        reserve = Intent("reserve", partial(bank.do, "reserve"), reconcile=bank.find)
+        options: dict[str, Any] = {"permanent": Declined, "on_permanent_failure": lambda _: [reserve]}
+        place(j)
+        work(lambda _: [reserve, Intent("charge", partial(bank.do, "charge"), reconcile=bank.find, **options)])
+        assert bank.done == ["reserve"]
+
+    explore(scenario, surprises=1)
+
+
 async def async_intents(_: Committed) -> list[Intent]:
     return []
 

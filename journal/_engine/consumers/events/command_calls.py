@@ -41,7 +41,7 @@ _NEEDS_HANDLER: Final = "To continue this event without the command, pass on_ref
 class ConsumerCommand:
     """The `recovery.source.EffectLike` of an `Execute`. That protocol documents the public methods.
 
-    `consumer`, `fence` and `on_missing_event` are as in `EffectCall`.
+    `consumer`, `fence` and `on_missing_event` are as in `EffectCall`, and `handled_keys` is as in `ConsumerEffect`.
     """
 
     is_accepted = False
@@ -58,6 +58,7 @@ class ConsumerCommand:
         consumer: str,
         fence: bytes,
         on_missing_event: Callable[[int, storage.Reader], None],
+        handled_keys: tuple[bytes, ...],
     ) -> None:
         self._name = check_name(item.name, "the name of an Execute", OP_ID_BYTES_MAX)
         if item.on_refused is not None:
@@ -78,6 +79,7 @@ class ConsumerCommand:
         self._consumer = consumer
         self._fence = fence
         self._on_missing_event = on_missing_event
+        self.handled_keys = handled_keys
         self._event_key = tables.identity_key(event.stream, event.epoch, event.op_id)
 
         key = event.effect_key(COMMAND_KEY_PART, self._name)
@@ -90,13 +92,16 @@ class ConsumerCommand:
         self._has_outbox_entries = False  # likewise
 
     def repeats(self, first: object) -> bool:
-        other = first._call if isinstance(first, ConsumerCommand) else None  # noqa: SLF001 - our own class
-        if other is None or not self._call.is_same_command(other.function.__module__, other.request):
-            raise ValueError(
-                f"two different commands of this event have the name {self._name!r}. "
-                "Give each its own name. In a loop, include the item, as in name=f'reserve {seat}'."
-            )
-        return True
+        # Only a handler may repeat a command. Elsewhere, equal commands may stand for two equal lines of an order.
+        if isinstance(first, ConsumerCommand) and first.handled_keys != self.handled_keys:
+            other = first._call  # noqa: SLF001 - our own class
+            if self._call.is_same_command(other.function.__module__, other.request):
+                return True
+        raise ValueError(
+            f"two commands of this event have the name {self._name!r}, so the second would never run. If they are one "
+            "command, leave out the second. Otherwise, change only the second name, for example by adding the number "
+            "of its item, because the first command may already have run, and would run again under a new name."
+        )
 
     def read_status(self) -> requests.Steps[EffectEnding | Unsettled]:
         self._restore_row, *rows = yield from requests.Read(self._read_rows)

@@ -24,7 +24,7 @@ ENROL: Final = "enrol"
 POST: Final = "post"
 """The action that has a lookup instead."""
 PAYOUT: Final = "payout"
-"""The action that the shop performs too, under the same key and `request`. The provider does not deduplicate it."""
+"""The action that the shop performs too, as a `shared` effect. The provider does not deduplicate it."""
 MAX_SLEEP: Final = 1.5
 """One grace period fits, but the wait for a silent worker may not."""
 POLL_SECONDS_MAX: Final = 1
@@ -139,7 +139,7 @@ class Ledger:
                 reconcile=None if action == ENROL else reconcile,
                 idempotent="forever" if is_idempotent else False,
                 permanent=DeclinedError,
-                request=PAYOUT if action == PAYOUT else None,
+                shared=action == PAYOUT,
             )
             intents.append(intent)
         return intents

@@ -95,7 +95,7 @@ class Shop:
                 # Compete with the ledger for the same effect.
                 send = partial(self._site.send, ledger.PAYOUT, ledger.key_of(event, ledger.PAYOUT), CURSOR)
                 return [
-                    Intent(event.effect_key(ledger.PAYOUT), send, reconcile=self._site.look_up, request=ledger.PAYOUT),
+                    Intent(event.effect_key(ledger.PAYOUT), send, reconcile=self._site.look_up, shared=True),
                     self._intent(name, "thank"),
                 ]
         return []
