@@ -20,7 +20,7 @@ import msgspec
 
 from journal._base.format.records import StoredEffectEvent
 from journal._base.primitives.requests import Acquire, CallbackError
-from journal._base.support.marks import AFTER_ACTION, add_mark, unmark_if_older
+from journal._base.support.marks import AFTER_ACTION, AFTER_COMMIT, add_mark, unmark_if_older
 from journal._engine.effects.calls import are_different_requests
 from journal.errors import EffectConflictError, EffectInFlightError, JournalClosedError
 
@@ -101,6 +101,7 @@ class RunningAttempt(msgspec.Struct, eq=False):
         signal: The `Signal` if this is a call of `reconcile`, and otherwise `None`.
         helpers: The names of the helpers from `journal.contrib` that were called.
         has_acted: Set by a helper before its request can take effect, and cleared only if the request is rejected.
+        is_committing: Set by `sql.once` before its commit. It stays set if that raises and may have succeeded.
     """
 
     entry: StoredEffectEvent
@@ -109,6 +110,7 @@ class RunningAttempt(msgspec.Struct, eq=False):
     signal: Any = None
     helpers: list[str] = []
     has_acted: bool = False
+    is_committing: bool = False
 
 
 class CallScope(msgspec.Struct):
@@ -131,6 +133,8 @@ class CallScope(msgspec.Struct):
         unmark_if_older(error, started)
         if self.attempt and self.attempt.has_acted:  # It must not count as one of the `not_performed` types.
             add_mark(error, AFTER_ACTION)
+        if self.attempt and self.attempt.is_committing:
+            add_mark(error, AFTER_COMMIT)
 
 
 current_scope: Final[ContextVar[CallScope | None]] = ContextVar("journal_scope", default=None)

@@ -7,6 +7,8 @@ import json
 import sys
 from pathlib import Path
 
+import pytest
+
 import journal
 from tests.support import django_project, postgres
 from tests.support.django_project import postgres_database
@@ -80,6 +82,40 @@ Payments.setUpClass()
 Payments("test").debug()
 """
 
+COMMIT_FAILURES = """
+from django.db import IntegrityError
+from journal.contrib import sql
+
+def run_sql(statement):
+    with connection.cursor() as cursor:
+        cursor.execute(statement)
+        return cursor.fetchall() if cursor.description else None
+
+def send_receipt():
+    raise IntegrityError("the receipt exists")
+
+def intents(event):
+    def pay():
+        run_sql(f"INSERT INTO payments VALUES ({event.data})")
+        transaction.on_commit(send_receipt)
+    yield journal.Intent(
+        event.op_id,
+        lambda: sql.once(connection, pay),
+        idempotent="forever",
+        permanent=IntegrityError,
+        on_permanent_failure=lambda error: print("called off", event.op_id) or [],
+    )
+
+run_sql("CREATE TABLE orders (id INTEGER PRIMARY KEY)")
+run_sql("CREATE TABLE payments (id INTEGER REFERENCES orders DEFERRABLE INITIALLY DEFERRED)")
+run_sql("INSERT INTO orders VALUES (1)")
+sql.install(connection)
+j.append_all("orders", [("paid", 1), ("unknown", 2)])
+for _ in range(2):
+    j.recover(0, intents=intents)
+print(run_sql("SELECT * FROM payments"), j.get_effect("paid").phase)
+"""
+
 
 def run(program: str, database: object, location: str = ":memory:") -> str:
     return django_project.run(sys.executable, "-c", SETUP + program, json.dumps(database), location)
@@ -105,6 +141,20 @@ def test_sql_once_on_postgres(postgres_server: str, postgres_url: str) -> None:
     postgres.sql(postgres_server, f"CREATE SCHEMA {schema}")
 
     assert run(ONCE, database).splitlines() == ["[(1,), (2,)] failed", "1"]
+
+
+@pytest.mark.parametrize("vendor", ["sqlite", pytest.param("postgres", marks=pytest.mark.postgres)])
+def test_on_commit_hook_cannot_call_off_a_payment_but_a_deferred_constraint_can(
+    request: pytest.FixtureRequest, tmp_path: Path, vendor: str
+) -> None:
+    database = {"ENGINE": "django.db.backends.sqlite3", "NAME": str(tmp_path / "db")}
+    if vendor == "postgres":
+        server, url = map(request.getfixturevalue, ["postgres_server", "postgres_url"])
+        database, schema = postgres_database(server), url.rpartition("=")[2]
+        database["OPTIONS"]["options"] = f"-c search_path={schema}"
+        postgres.sql(server, f"CREATE SCHEMA {schema}")
+
+    assert run(COMMIT_FAILURES, database).splitlines() == ["called off unknown", "[(1,)] accepted"]
 
 
 def test_read_model_continues_after_its_connection_is_lost(postgres_server: str) -> None:

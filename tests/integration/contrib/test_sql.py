@@ -269,6 +269,121 @@ def test_failure_before_or_after_the_commit_leaves_one_change(path: Path, client
     assert database.payments() == 2
 
 
+class DeclinedError(Exception):
+    pass
+
+
+class HookedShop:
+    """Pays through a SQLAlchemy session with a listener, in an effect for which `DeclinedError` is permanent."""
+
+    def __init__(self, path: Path, database: Database, is_async: bool) -> None:
+        self.path, self.database, self.is_async = path, database, is_async
+
+    def pay(self, event: str, hook: Callable[[Session], None], afterwards: Then = lambda: None, **options: Any) -> Any:
+        options = {"idempotent": "forever", "permanent": DeclinedError} | options
+        if self.is_async:
+            return asyncio.run(self._pay_async(event, hook, afterwards, options))
+
+        def run() -> Any:
+            try:
+                with Session(self.database.engine()) as session:
+                    sqlalchemy.event.listen(session, event, hook)
+                    return sql.once(session, lambda: session.execute(text(ADD)) and "paid")
+            finally:
+                afterwards()
+
+        with journal.open(self.path, create=True) as j:
+            return j.run_effect("pay", run, **options)
+
+    async def _pay_async(self, event: str, hook: Any, afterwards: Then, options: dict[str, Any]) -> Any:
+        async def run() -> Any:
+            try:
+                async with AsyncSession(self.database.async_engine()) as session:
+                    sqlalchemy.event.listen(session.sync_session, event, hook)
+                    return await pay_async(session, None, text(ADD), lambda: "paid")
+            finally:
+                afterwards()
+
+        async with journal.open_async(self.path, create=True) as j:
+            return await j.run_effect("pay", run, **options)
+
+    def may_have_paid(self) -> bool:
+        with journal.open(self.path) as j:
+            return j.admin.describe_effect("pay").may_have_happened
+
+
+@pytest.fixture(params=[False, True], ids=["once", "once_async"])
+def shop(request: pytest.FixtureRequest, path: Path, database: Database) -> HookedShop:
+    return HookedShop(path, database, is_async=request.param)
+
+
+each_database = pytest.mark.parametrize(
+    "database", [pytest.param("on_postgres", marks=pytest.mark.postgres), "on_sqlite"], indirect=True
+)
+
+
+def raising(error: type[Exception]) -> Callable[[Session], None]:
+    def hook(session: Session) -> None:
+        if not session.in_nested_transaction():  # SQLAlchemy also calls it for savepoints.
+            raise error
+
+    return hook
+
+
+@each_database
+@pytest.mark.parametrize("error", [DeclinedError, journal.NotPerformed])
+def test_exception_from_a_hook_after_the_commit_proves_nothing(shop: HookedShop, error: type[Exception]) -> None:
+    for _ in range(2):  # The hook also runs when a retry has only read the stored result.
+        with pytest.raises(error):
+            shop.pay("after_commit", raising(error))
+        assert shop.may_have_paid()
+
+    assert shop.pay("after_commit", lambda _: None) == "paid"
+    assert shop.database.payments() == 1
+
+
+@each_database
+def test_exception_that_replaces_that_of_a_hook_proves_nothing(shop: HookedShop) -> None:
+    with pytest.raises(DeclinedError):
+        shop.pay("after_commit", raising(Boom), Stub(DeclinedError()))
+
+    assert shop.pay("after_commit", lambda _: None) == "paid"
+    assert shop.database.payments() == 1
+
+
+@pytest.mark.parametrize("database", ["on_sqlite"], indirect=True)
+def test_before_commit_hook_proves_nothing_if_the_savepoint_has_already_committed(shop: HookedShop) -> None:
+    """The sqlite3 module begins no transaction for a savepoint, so its release is the real commit."""
+    with pytest.raises(DeclinedError):
+        shop.pay("before_commit", raising(DeclinedError))
+
+    assert (shop.may_have_paid(), shop.database.payments()) == (True, 1)
+
+
+@pytest.mark.postgres
+@pytest.mark.parametrize("database", ["on_postgres"], indirect=True)
+def test_hook_that_prevents_the_commit_can_fail_the_effect_permanently(shop: HookedShop) -> None:
+    with pytest.raises(EffectFailedError):
+        shop.pay("before_commit", raising(DeclinedError))
+
+    assert (shop.may_have_paid(), shop.database.payments()) == (False, 0)
+
+
+@each_database
+def test_not_performed_type_after_once_has_returned_is_an_unknown_outcome(shop: HookedShop) -> None:
+    with pytest.raises(Boom):
+        shop.pay("after_commit", lambda _: None, Stub(Boom()), not_performed=Boom)
+
+    assert shop.may_have_paid()
+
+
+@each_database
+def test_effect_may_fail_permanently_after_once_has_returned(shop: HookedShop) -> None:
+    """For example, the function has stored a decline, and the effect raises when it reads that result."""
+    with pytest.raises(EffectFailedError):
+        shop.pay("after_commit", lambda _: None, Stub(DeclinedError()))
+
+
 @each_client
 def test_transaction_of_the_effect_is_refused(path: Path, client: Any, database: Database) -> None:
     with pytest.raises(RuntimeError, match="already in one"):
