@@ -9,6 +9,7 @@ import socket
 import sqlite3
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
 from email.message import EmailMessage, Message
 from functools import partial
 from typing import Any
@@ -68,6 +69,7 @@ class Server(Controller):
         self.faults: dict[str, str] = {}
         self.envelopes: list[Any] = []
         self.requires_login = False
+        self.requires_date = False
         self.supports_utf8 = True
 
     def factory(self) -> SMTP:
@@ -91,6 +93,8 @@ class Server(Controller):
         return STEPS["RCPT"]
 
     async def handle_DATA(self, _server: SMTP, _session: Any, envelope: Any) -> str:  # noqa: N802 - aiosmtpd hook
+        if self.requires_date and "Date" not in email.message_from_bytes(envelope.content):
+            return "550 5.6.0 the Date header is missing"
         if not self.faults.get(FINAL, "").startswith(("4", "5")):
             self.envelopes.append(envelope)
         return FINAL
@@ -661,3 +665,20 @@ def test_rejected_retry_of_a_delivered_mail_is_not_permanent(j: Journal, server:
 
     assert settled.stopped
     assert (settled.failed_permanently, len(server.envelopes)) == (0, 1)
+
+
+def test_message_without_a_date_gets_one_and_passes_a_strict_server(send: Send, server: Server) -> None:
+    server.requires_date = True
+    message, start = new_message(), datetime.now(UTC).replace(microsecond=0)
+
+    send(message)
+
+    (received,) = server.messages()
+    assert start <= received["Date"].datetime <= datetime.now(UTC)
+    assert "Date" not in message
+
+
+def test_message_keeps_its_own_date(send: Send, server: Server) -> None:
+    send(new_message(Date="Mon, 04 Jan 2027 09:00:00 +0100"))
+
+    assert server.messages()[0].get_all("Date") == ["Mon, 04 Jan 2027 09:00:00 +0100"]
