@@ -4,6 +4,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests.support.platforms import needs_fork
+
 FIRST_USE = """
 import contextlib, dataclasses, datetime, decimal, logging, sys
 import pydantic
@@ -56,6 +58,37 @@ with journal.open("j") as j:
 asyncio.run(mail())
 """
 
+FORK_DURING_FIRST_OPEN = """
+import journal
+import faulthandler, os, sys, threading, warnings
+
+faulthandler.dump_traceback_later(120, exit=True)
+warnings.filterwarnings("ignore", ".*multi-threaded", DeprecationWarning)
+importing, forking = threading.Event(), threading.Event()
+os.register_at_fork(before=forking.set)
+
+def pause_at_psycopg(event, arguments):
+    if event == "import" and arguments[0] == "psycopg":
+        importing.set()
+        forking.wait()
+
+def append(op_id):
+    with journal.open(sys.argv[1], create=True) as j:
+        j.append("orders", 1, op_id=op_id)
+
+sys.addaudithook(pause_at_psycopg)
+opener = threading.Thread(target=append, args=["parent"])
+opener.start()
+importing.wait()
+if os.fork() == 0:
+    append("child")
+    os._exit(0)
+opener.join()
+os.wait()
+with journal.open(sys.argv[1]) as j:
+    print(*sorted(event.op_id for event in j.read("orders")))
+"""
+
 OPTIMIZED = """
 import asyncio, journal
 
@@ -73,6 +106,17 @@ asyncio.run(main())
 def test_forks_wait_for_every_import_of_a_first_use(tmp_path: Path) -> None:
     """A child that is forked while another thread imports a module deadlocks when it needs that module."""
     assert subprocess.check_output([sys.executable, "-c", FIRST_USE], cwd=tmp_path, text=True) == "[]\n"
+
+
+@needs_fork
+def test_fork_during_the_first_open_on_postgres_does_not_deadlock_with_logging(postgres_url: str) -> None:
+    """Importing psycopg needs the lock of `logging`, so a fork must not hold that while it waits for the import."""
+    command = [sys.executable, "-c", FORK_DURING_FIRST_OPEN, postgres_url]
+
+    program = subprocess.run(command, capture_output=True, text=True, check=False)
+
+    assert program.stdout == "child parent\n", program.stderr
+    assert "Exception ignored" not in program.stderr
 
 
 def test_outcomes_are_recorded_and_logged_if_imports_fail(tmp_path: Path) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import logging  # noqa: F401 - see `on_fork`
 import mmap
 import os
 import select
@@ -43,7 +44,12 @@ def wait_for_socket(descriptor: int, seconds: float, *, or_writable: bool) -> bo
 
 
 def on_fork(*, before: Callable[[], object], in_parent: Callable[[], None], in_child: Callable[[], None]) -> None:
-    """Register functions to call around every fork."""
+    """Register functions to call around every fork.
+
+    A fork calls the newest `before` first, so `logging` has to register its own before we do. Otherwise the forking
+    thread would take the lock of `logging` and then wait for ours, while another thread holds ours to import a module
+    that calls `getLogger`, as psycopg does. Neither could continue.
+    """
     if sys.platform != "win32":
         os.register_at_fork(before=before, after_in_parent=in_parent, after_in_child=in_child)
 
