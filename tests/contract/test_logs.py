@@ -476,6 +476,56 @@ def test_first_write_warns_if_structlog_is_configured_but_not_passed(
     assert "logger=structlog.get_logger()" in message
 
 
+def test_logger_that_raises_causes_one_warning_and_gets_the_lines_once_it_is_fixed(
+    open_journal: Callable[..., Journal], caplog: pytest.LogCaptureFixture
+) -> None:
+    def add_tenant(_logger: Any, _level: str, line: Any) -> Any:
+        return line | {"tenant": context["tenant"]}
+
+    context: dict[str, str] = {}
+    kept = structlog.testing.LogCapture()
+    j = open_journal(logger=structlog.wrap_logger(None, [add_tenant, kept]))
+    j.append("orders", 1, op_id="1")
+    assert j.run_effect("mail", lambda: "sent") == "sent"
+    context["tenant"] = "ann"
+    j.append("orders", 2, op_id="2")
+
+    (warning,) = caplog.records
+    assert (warning.name, warning.levelname, warning.journal_id) == ("journal", "WARNING", j.journal_id)
+    assert warning.message.startswith("logs_dropped")
+    assert "the logger raised KeyError" in warning.message
+    assert "tenant" not in warning.message
+    assert [line["op_id"] for line in kept.entries] == ["2"]
+
+
+@pytest.mark.lmdb
+@pytest.mark.parametrize("name, value", [("disabled", True), ("filters", [lambda record: record.tenant])])
+def test_warning_goes_to_the_root_logger_if_the_standard_one_cannot_write_it(
+    open_journal: Callable[..., Journal],
+    caplog: pytest.LogCaptureFixture,
+    monkeypatch: pytest.MonkeyPatch,
+    name: str,
+    value: object,
+) -> None:
+    monkeypatch.setattr(logging.getLogger("journal"), name, value)
+
+    open_journal(logger=RecordingLogger(lambda line: line.values["tenant"])).append("orders", 1, op_id="1")
+
+    assert [(each.name, each.message.split()[0]) for each in caplog.records] == [("root", "logs_dropped")]
+
+
+@pytest.mark.lmdb
+def test_processor_that_drops_lines_on_purpose_causes_no_warning(
+    open_journal: Callable[..., Journal], caplog: pytest.LogCaptureFixture
+) -> None:
+    def drop(*_: Any) -> Any:
+        raise structlog.DropEvent
+
+    open_journal(logger=structlog.wrap_logger(None, [drop])).append("orders", 1, op_id="1")
+
+    assert caplog.records == []
+
+
 LOGGING_SERVICE = """
 import io, logging, logging.config
 import journal, structlog
