@@ -1,7 +1,10 @@
 """Input that would exhaust the memory, or never end, is refused before that happens."""
 
 import dataclasses
+import hashlib
 import itertools
+import subprocess
+import sys
 from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from datetime import timedelta
@@ -12,8 +15,10 @@ import pydantic
 import pytest
 
 from journal import Journal, Transaction
+from journal._base.codec.payloads import Codec
 from journal.errors import InvalidOperationError
-from tests.support.stubs import unused
+from tests.support.platforms import needs_proc
+from tests.support.stubs import Stub, unused
 
 pytestmark = pytest.mark.lmdb
 
@@ -79,6 +84,102 @@ def test_long_text_that_is_shared_a_million_times_is_refused_before_it_is_hashed
 
     with pytest.raises(TypeError, match="bytes of text"):
         j.execute(ignore, value, key="1")
+
+
+UNDER_A_MEMORY_CAP = """
+import asyncio, datetime, resource, journal
+
+resource.setrlimit(resource.RLIMIT_AS, (2 * 10**9, 2 * 10**9))
+
+class Markup(str):
+    pass
+
+def ignore(tx, value):
+    pass
+
+def report(call):
+    try:
+        call()
+    except Exception as error:
+        print(error)
+
+async def send_async(value):
+    async with journal.open_async(":memory:") as j:
+        await j.effect("k", run=str, request=value)
+
+text = "x" * 10_000_000
+value = {value}
+with journal.open(":memory:") as j:
+    for call in [{calls}]:
+        report(call)
+"""
+HASHING_CALLS = """
+    lambda: j.effect("k", run=str, request=value),
+    lambda: j.execute(ignore, value, key="1"),
+    lambda: asyncio.run(send_async(value)),
+"""
+STORING_CALLS = """
+    lambda: j.append("s", value, op_id="1"),
+    lambda: j.schedule("s", value, op_id="2", after=datetime.timedelta(days=1)),
+    lambda: j.step("step", lambda: value),
+    lambda: j.run_effect("result", lambda: value, idempotent="forever"),
+"""
+
+
+def errors_under_a_memory_cap(value: str, calls: str) -> str:
+    program = UNDER_A_MEMORY_CAP.format(value=value, calls=calls)
+    return subprocess.check_output([sys.executable, "-c", program], text=True)
+
+
+@pytest.mark.slow
+@needs_proc
+@pytest.mark.parametrize(
+    "value",
+    [
+        "[text] * 300",
+        "(text,) * 300",
+        "[Markup(text)] * 300",
+        "[memoryview(text.encode())] * 300",
+        "[{text: number} for number in range(300)]",
+        "[[{text: number}] for number in range(300)] + [Markup()]",
+        "text * 100",
+    ],
+)
+def test_gigabytes_of_text_are_refused_instead_of_crashing_the_process(value: str) -> None:
+    errors = errors_under_a_memory_cap(value, HASHING_CALLS + STORING_CALLS)
+
+    assert errors.count("over 250,000,000 bytes of text") == 3, errors
+    assert errors.count("over 100,000,000 bytes of text") == 4, errors
+
+
+@pytest.mark.slow
+@needs_proc
+@pytest.mark.parametrize(
+    "value, call, problem",
+    [
+        ("(text,) * 300", "j.effect(value, run=str)", "is too long: 10000000 bytes"),
+        ("{str(n): text for n in range(300)}", "j.append('s', 1, op_id='1', metadata=value)", "metadata is too large"),
+    ],
+    ids=["key", "metadata"],
+)
+def test_key_or_metadata_of_gigabytes_is_refused_before_it_is_encoded(value: str, call: str, problem: str) -> None:
+    assert problem in errors_under_a_memory_cap(value, f"lambda: {call}")
+
+
+def test_effect_whose_request_was_too_large_runs_once_with_an_id_instead(j: Journal) -> None:
+    upload = Stub("stored")
+    with pytest.raises(TypeError, match="store large content elsewhere, and refer to it by an ID"):
+        j.run_effect("upload", upload, request=[MEGABYTE] * 251)
+
+    assert [j.run_effect("upload", upload, request="file-7") for _ in range(2)] == ["stored"] * 2
+    assert len(upload.calls) == 1
+
+
+@pytest.mark.slow
+def test_request_may_be_larger_than_a_write_and_keeps_its_digest() -> None:
+    form = b"[%b]" % b",".join([b'"%b"' % MEGABYTE.encode()] * 110)
+
+    assert hashlib.sha256(form).digest().startswith(Codec().fingerprint([MEGABYTE] * 110))
 
 
 def test_value_with_shared_parts_is_stored_in_full(j: Journal) -> None:

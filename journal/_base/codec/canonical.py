@@ -20,7 +20,7 @@ from journal._base.codec.depth import TOO_DEEP, check_shape
 from journal._base.codec.encoding import Encoder
 from journal._base.codec.errors import Path, ValueRejectedError, key_path
 from journal._base.codec.types import field_values, is_pydantic, model_fields, struct_tag
-from journal._base.support.sizes import VALUE_DEPTH_MAX
+from journal._base.support.sizes import HASHED_BYTES_MAX, VALUE_DEPTH_MAX
 from journal._base.support.times import UNIX_EPOCH, plain_duration, since_epoch
 from journal.values import with_stored_names
 
@@ -42,11 +42,11 @@ def plain_form(value: Any) -> bytes | None:
 
     This is a fast path. Both `None` and an exception mean that it does not support the value.
     """
-    # This loop also checks the depth, as `check_shape` does, before msgspec sees the value. It allows one more level,
-    # for the list that holds the arguments of a command.
+    # This loop also checks the depth and the size, as `check_shape` does, before msgspec sees the value. It allows one
+    # more level, for the list that holds the arguments of a command.
     pending: list[tuple[Collection[Any], int]] = [((value,), 0)]
     has_whole_float = False
-    unchecked_parts = 0
+    unchecked_parts = chars = 0
     while pending:
         items, depth = pending.pop()
         if depth > VALUE_DEPTH_MAX + 1:
@@ -57,16 +57,20 @@ def plain_form(value: Any) -> bytes | None:
                 check_shape(value, is_stored=False)
         for item in items:
             kind = type(item)
-            if kind is str or kind is int or kind is bool or item is None:
+            if kind is str:
+                chars += len(item)
+            elif kind is int or kind is bool or item is None:
                 continue
-            if kind is dict:
-                "".join(item)  # raises unless all keys are strings
+            elif kind is dict:
+                chars += len("".join(item))  # raises unless all keys are strings
                 pending.append((item.values(), depth + 1))
             elif kind is list:
                 pending.append((item, depth + 1))
             elif kind is float and math.isfinite(item):
                 has_whole_float |= item.is_integer()
             else:
+                return None
+            if chars > HASHED_BYTES_MAX:
                 return None
     form = encode_sorted(value)
     return encode_sorted(msgspec.json.Decoder(float_hook=normalize_float).decode(form)) if has_whole_float else form

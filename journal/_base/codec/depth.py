@@ -7,7 +7,7 @@ Python raises `RecursionError`. So they receive only values and JSON whose depth
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 from enum import Enum
 from itertools import accumulate
 from operator import length_hint
@@ -19,11 +19,13 @@ from msgspec.structs import astuple
 from journal._base.codec.columns import LEAVES, MANY_ITEMS, SETS, Columns, columns_of
 from journal._base.codec.errors import ValueRejectedError
 from journal._base.codec.types import model_fields
-from journal._base.support.sizes import VALUE_DEPTH_MAX, VALUE_PARTS_MAX, WRITE_BYTES_MAX
+from journal._base.support.sizes import HASHED_BYTES_MAX, VALUE_DEPTH_MAX, VALUE_PARTS_MAX, WRITE_BYTES_MAX
 
 TOO_DEEP: Final = f"value is nested deeper than {VALUE_DEPTH_MAX} levels"
 
-_SIZED_LEAVES: Final = frozenset({str, bytes, bytearray})
+_SIZED_LEAVES: Final = frozenset({str, bytes, bytearray, memoryview})
+_FEW_CONTAINERS: Final = 8
+"""The keys of so few dicts on one level aren't counted, which would make small events 15% slower to encode."""
 _NOT_STRUCTURE: Final = bytes(byte for byte in range(256) if byte not in b'[]{}"')
 _DEPTH_CHANGE: Final = dict(zip(b"[{]}", (1, 1, -1, -1), strict=True))
 
@@ -32,7 +34,7 @@ def check_shape(value: Any, *, is_stored: bool) -> bool:
     """Check that a value is small enough to try encoding it, and return whether msgspec may receive it.
 
     The result is false if the value is nested too deeply, or has a class that is not known here. A value that isn't
-    stored is only hashed. It may have any amount of text, and the fields that `==` ignores don't count.
+    stored is only hashed. It may have more text, and the fields that `==` ignores don't count.
 
     Raises:
         ValueRejectedError: The value is so large that encoding it could exhaust the memory, or never end.
@@ -44,19 +46,22 @@ def check_shape(value: Any, *, is_stored: bool) -> bool:
 
     # Visit a level at a time, and each container once for its level, however often it occurs there. Otherwise 40 nested
     # pairs of one list, as YAML's aliases can make, would take 2**40 steps.
-    level: Iterable[list[Any]] = [[(value,), (), 1]]  # a container's items, its keys, and how often it occurs
+    level: Collection[list[Any]] = [[(value,), (), 1]]  # a container's items, its keys, and how often it occurs
     parts = chars = 0
+    chars_max = WRITE_BYTES_MAX if is_stored else HASHED_BYTES_MAX
     is_known = True
     may_use_columns = is_stored
     whole_structs: set[type] = set()  # These store all their fields. Asking a class for that is slow.
     for depth in range(VALUE_DEPTH_MAX + 1):
         below: dict[int, list[Any]] = {}
+        is_wide = len(level) > _FEW_CONTAINERS
         for items, keys, occurrences in level:
             if may_use_columns and len(items) >= MANY_ITEMS:
                 if (columns := columns_of(value)) is not None and _text_size(columns) <= WRITE_BYTES_MAX:
                     return SETS.isdisjoint(columns)
                 may_use_columns = False
-            own_chars = sum(map(length_hint, keys)) if occurrences > 1 else 0  # Only repetition makes keys matter.
+            # Keys only matter if they're repeated, by one dict that occurs often or by many that share them.
+            own_chars = sum(map(length_hint, keys)) if keys and (occurrences > 1 or is_wide) else 0
             for item in items:
                 kind = type(item)
                 if kind in LEAVES:
@@ -78,8 +83,7 @@ def check_shape(value: Any, *, is_stored: bool) -> bool:
                     below[identity] = [children, (), occurrences]
                     is_known &= is_complete
             parts += len(items) * occurrences
-            # Text that is only hashed has no limit, but its repetitions do.
-            chars += own_chars * (occurrences if is_stored else occurrences - 1)
+            chars += own_chars * occurrences
         if depth and id(value) in below:  # It contains itself.
             raise ValueRejectedError(TOO_DEEP)
         if parts > VALUE_PARTS_MAX:
@@ -87,9 +91,9 @@ def check_shape(value: Any, *, is_stored: bool) -> bool:
                 f"value is too large: it has over {VALUE_PARTS_MAX:,} parts, counting every use of a shared part",
                 "check it for a cycle, or for nested references to one object, such as YAML's aliases",
             )
-        if chars > WRITE_BYTES_MAX:
+        if chars > chars_max:
             raise ValueRejectedError(
-                f"value is too large: it has over {WRITE_BYTES_MAX:,} bytes of text",
+                f"value is too large: it has over {chars_max:,} bytes of text",
                 "store large content elsewhere, and refer to it by an ID",
             )
         if not below:
@@ -100,7 +104,7 @@ def check_shape(value: Any, *, is_stored: bool) -> bool:
 
 def _text_size(columns: Columns) -> int:
     """Return at least the amount of text that `check_shape` would count item by item."""
-    return sum(sum(map(len, columns.get(cls, ()))) for cls in (*_SIZED_LEAVES, memoryview))
+    return sum(sum(map(len, columns.get(cls, ()))) for cls in _SIZED_LEAVES)
 
 
 def _children(item: Any, *, is_stored: bool) -> tuple[Collection[Any], bool]:
@@ -108,6 +112,8 @@ def _children(item: Any, *, is_stored: bool) -> tuple[Collection[Any], bool]:
     if (fields := model_fields(item.__class__)) is None:
         if isinstance(item, dict):
             return item.values(), False
+        if isinstance(item, str):  # a subclass, such as Django's `SafeString`
+            return (str.__str__(item),), False
         return item if isinstance(item, list | set | frozenset | deque) else (), False
     children, is_complete = [], True
     for field in fields:

@@ -60,6 +60,8 @@ def encode_key(key: object) -> bytes:
 
 def _encode_part(part: object) -> bytes:
     if isinstance(part, str):  # Most parts are strings, and `recover` encodes a key for each settled effect.
+        if len(part) > KEY_BYTES_MAX:  # Refuse it now, because copies of many such parts could exhaust the memory.
+            check_name(part, "key part", KEY_BYTES_MAX)
         return _STRING_PART + part.encode().replace(b"\x00", b"\x00\xff") + b"\x00"
     if isinstance(part, UUID):
         return _encode_part(str(part))

@@ -24,6 +24,8 @@ VALUE_PARTS_MAX: Final = VALUE_BYTES_MAX
 """Items and fields in a value, where a shared part counts each time it occurs. Each needs at least a byte of JSON."""
 WRITE_BYTES_MAX: Final = 100_000_000
 """Bytes in one write. This process and PostgreSQL each hold several copies of it in memory."""
+HASHED_BYTES_MAX: Final = 250_000_000
+"""Text in a value that is only hashed, such as a `request`. msgspec crashes if it runs out of memory while encoding."""
 WRITE_EVENTS_MAX: Final = 250_000
 """Events and timers in one write. Even a tiny event takes over a kilobyte of memory until it's committed."""
 TEXT_CHARS_MAX: Final = 2_000

@@ -69,6 +69,8 @@ def _encode_own(metadata: object) -> bytes:
             raise TypeError(f"metadata must map str to str, but its item {name!r} maps {found}. Use str() or omit it.")
         if name != IMPORTED:  # An event that copies the metadata of an imported one still has effects.
             kept[str.__str__(name)] = str.__str__(text)
+    if (chars := sum(map(len, [*kept, *kept.values()]))) > METADATA_BYTES_MAX:  # Encoding could exhaust the memory.
+        raise ValueError(f"metadata is too large: over {chars} bytes of JSON, and the limit is {METADATA_BYTES_MAX}")
     try:
         json = msgspec.json.encode(kept)
     except UnicodeEncodeError:
