@@ -11,6 +11,7 @@ import msgspec
 
 from journal._base import storage
 from journal._base.codec.errors import TypeMismatchError
+from journal._base.codec.fields import lacks_field
 from journal._base.codec.payloads import decode_json
 from journal._base.format import tables
 from journal._engine.evolution import nameless_events
@@ -33,12 +34,18 @@ class ShapeReview(msgspec.Struct):
         recorded: The histories that were read.
         to_record: The histories to save if the release is accepted.
         refusals: The changes that would make one of the releases misread an event.
+        risks: The changes that affect no stored value, but would affect one that another open writer stored.
+        added_fields: `Class.key` for each new field that an earlier release would ignore, and must not.
+        has_other_writers: Whether another handle may be open for writing. It is only set if that matters.
     """
 
     recorded: list[ShapeHistory] = []
     to_record: list[ShapeHistory] = []
     refusals: list[Misreading] = []
+    risks: list[Misreading] = []
+    added_fields: list[str] = []
     changed_defaults: list[ChangedDefault] = []
+    has_other_writers: bool = False
 
 
 class _SearchTooLongError(Exception):
@@ -60,9 +67,17 @@ def review_types(store: storage.Store, schema: Schema) -> ShapeReview:
     review.changed_defaults += comparison.changed_defaults()
     if comparison.needs_event_check:
         review.refusals += _misread_nameless_events(store, schema, recorded)
-    for misreading in dict.fromkeys(comparison.misreadings()):
+    review.added_fields += dict.fromkeys(comparison.added_fields())
+    misreadings = dict.fromkeys(comparison.misreadings())
+    # Check for other writers before the search. In the other order, the old release could append an event
+    # after our search and close before this check, and we would accept a type that misreads that event.
+    if misreadings or review.added_fields:
+        review.has_other_writers = store.has_other_writers()
+    for misreading in misreadings:
         if _may_affect_values(store, schema, misreading, head):
             review.refusals.append(misreading)
+        elif head and review.has_other_writers:
+            review.risks.append(misreading)
     return review
 
 
@@ -81,18 +96,14 @@ def _misread_nameless_events(reader: storage.Reader, schema: Schema, recorded: l
 
 
 def _may_affect_values(store: storage.Store, schema: Schema, misreading: Misreading, head: int) -> bool:
-    """Return false if no value of the type exists, so that a developer can still edit a new class freely."""
+    """Return false if no affected value exists, so that a developer can still edit a new class freely."""
     if outbox.first_page(store, tables.UNCHECKED):
         return True
     if not head:
         return False
-    # Check for other writers before the search. In the other order, the old release could append an event
-    # after our search and close before this check, and we would accept a type that misreads that event.
-    if store.has_other_writers():
-        return True
     stored_values = chain(_events_of_timers(store), _events(store))
     try:
-        return any(_may_be(misreading.cls, schema, value) for value in stored_values)
+        return any(_is_affected(misreading, schema, value) for value in stored_values)
     except (_SearchTooLongError, CompactedCursorError, CorruptRecordError, TypeMismatchError, msgspec.DecodeError):
         return True
 
@@ -114,6 +125,16 @@ def _events_of_timers(reader: storage.Reader) -> Iterator[bytes]:
             yield timer.payload
     if next(timers, None) is not None:
         raise _SearchTooLongError
+
+
+def _is_affected(misreading: Misreading, schema: Schema, value: bytes) -> bool:
+    if not _may_be(misreading.cls, schema, value):
+        return False
+    default = misreading.changed_default
+    if default is None:
+        return True
+    data, _ = schema.apply_upcasts(decode_json(value))
+    return lacks_field(data, schema.decode(value), default.cls, default.key)
 
 
 def _may_be(cls: type | None, schema: Schema, value: bytes) -> bool:

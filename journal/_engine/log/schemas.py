@@ -13,8 +13,9 @@ from typing import Any, Final
 
 import msgspec
 
+from journal._base.codec import replacements
 from journal._base.codec.encoding import encode_json
-from journal._base.codec.errors import AmbiguousClassError, TypeMismatchError, ValueRejectedError
+from journal._base.codec.errors import AmbiguousClassError, TypeMismatchError, ValueRejectedError, format_path
 from journal._base.codec.fields import lacks_field
 from journal._base.codec.names import CLASS_FIELD, Name, StoredNames, without_class_name
 from journal._base.codec.payloads import Codec, decode_json
@@ -22,6 +23,7 @@ from journal._base.codec.shapes import DeclaredShape, shapes_of
 from journal._base.support.marks import HAS_ADVICE, UNREADABLE_EVENT, add_mark
 from journal._base.support.redaction import error_text
 from journal._base.support.sizes import VALUE_BYTES_MAX
+from journal._engine.log.metadata import IMPORTED
 from journal.errors import CorruptRecordError, InvalidOperationError
 from journal.values import Committed
 
@@ -59,6 +61,8 @@ class Schema:
         self.fingerprint = codec.fingerprint
         self._upcast_keys = self.names.upcast_selector(upcasts)
         self._codec = codec
+        self._exact: _ExactSchema | None = None
+        self._has_checked_hooks = False
         self._redact = redact
         self._page_decoder: msgspec.json.Decoder[list[Committed]] | None = None
         if self.type_codec.is_native:
@@ -74,6 +78,18 @@ class Schema:
         if self._shapes is None:
             self._shapes = shapes_of(self.names, self._codec)
         return self._shapes
+
+    @property
+    def for_intents(self) -> Schema:
+        """The schema for the events that reach `intents`. It is this one, unless a class runs code when it is read."""
+        if not self._has_checked_hooks:
+            shapes = self.shapes.values()
+            hookless = [each for each in shapes if not any(map(replacements.has_hooks, each.types))]
+            if len(hookless) < len(shapes):
+                self._exact = _ExactSchema(self._codec, self.type_codec.type, self.upcasts, self._redact)
+                self._exact.hookless = {each.types[0] for each in hookless}
+            self._has_checked_hooks = True
+        return self._exact or self
 
     def generated_field(self, payload: bytes, decoded: Any) -> str | None:
         """Return `Class.key` for a field, at any depth, that got a generated default in `decoded`."""
@@ -254,6 +270,32 @@ class Schema:
                 return self.type_codec.dump(value, VALUE_BYTES_MAX)[1]
         except (TypeMismatchError, ValueRejectedError) as error:
             raise TypeMismatchError(f"upcast[{key!r}] returned an invalid event: {error}") from error
+
+
+class _ExactSchema(Schema):
+    """Treats an event as unreadable if its class has replaced a stored number, such as the amount to charge."""
+
+    hookless: set[type]
+    """The classes of events that run no code when they are read, and so need no comparison."""
+
+    def decode_page(self, operations: list[bytes]) -> list[Committed] | None:
+        events = super().decode_page(operations)
+        return events if all(type(event.data) in self.hookless for event in events or ()) else None
+
+    def decode_operation(self, envelope: Committed) -> Committed:
+        event = super().decode_operation(envelope)
+        if type(event.data) in self.hookless or IMPORTED in event.metadata:  # An imported event has no intents.
+            return event
+        data, _ = self.apply_upcasts(decode_json(envelope.data))
+        for path, is_number in replacements.find_replaced(self.type_codec, data, event.data).items():
+            if is_number:
+                reason = (
+                    f"{type(event.data).__name__} replaces the stored number at {format_path(path)}, so the event's "
+                    f"effects would use another value. In that class, {replacements.ADVICE}."
+                )
+                error = InvalidOperationError(event.stream, event.op_id, reason, event.position)
+                raise add_mark(add_mark(error, UNREADABLE_EVENT), HAS_ADVICE)
+        return event
 
 
 def _without_fingerprint(operation: bytes) -> bytes:

@@ -4,23 +4,51 @@ from __future__ import annotations
 
 import contextlib
 import os
+import random
+import time
 import weakref
 from functools import partial
+from typing import Final
 
 from journal._backends.memory import MemoryStore
 from journal._base import storage
 from journal._base.format import packing, tables
+from journal._base.support.marks import has_mark
 from journal._engine.log import outbox
 from journal._engine.log.tags import needs as tag_needs
 from journal._engine.runtime.handle import Handle
 from journal._engine.runtime.options import OpenOptions
 from journal._engine.runtime.sync_driver import SyncDriver
 from journal._engine.runtime.timer_thread import TimerThread
+from journal._engine.runtime.type_check import BLOCKED_BY_WRITERS
 from journal.errors import CorruptRecordError, JournalBusyError, JournalFullError
+
+_BACKOFF_FACTORS: Final = (4, 8, 16, 32, 64, 128)
+"""The longest pause before each retry, as a multiple of an attempt's duration. The last fits dozens of workers."""
+_ATTEMPT_SECONDS_MIN: Final = 0.02
+"""Other processes may need longer for an attempt than this one."""
+_PAUSE_SECONDS_MAX: Final = 10.0
+"""Bounds the wait for a refusal if the server is far away."""
 
 
 def open_handle(options: OpenOptions) -> Handle:
     """Open the store, and record what other processes must know about this one. The call blocks."""
+    # New workers that start together each find the others open, and can't tell them from an earlier release. They would
+    # all refuse a changed type. So each closes the store and retries with a random backoff, until one finds itself
+    # alone and records the new types for all of them. A worker of an earlier release stays open, so the refusal stands.
+    for factor in _BACKOFF_FACTORS:
+        started = time.monotonic()
+        try:
+            return _open_once(options)
+        except TypeError as error:
+            if not has_mark(error, BLOCKED_BY_WRITERS):
+                raise
+        attempt_seconds = max(time.monotonic() - started, _ATTEMPT_SECONDS_MIN)
+        time.sleep(random.SystemRandom().uniform(0, min(factor * attempt_seconds, _PAUSE_SECONDS_MAX)))
+    return _open_once(options)
+
+
+def _open_once(options: OpenOptions) -> Handle:
     handle = Handle(options)
     handle.ctx.start_timers = TimerThread(handle).start
     # A strong reference would form a cycle, which would keep a dropped handle open.

@@ -368,34 +368,65 @@ def test_sole_class_that_rejects_unknown_fields_can_be_joined_by_a_similar_type(
     deploy(paid | refunded, upcast={None: lambda old: paid(**old)})
 
 
+def paid(model: Any, currency: str | None = None) -> Any:
+    fields = {"currency": (str, currency)} if currency else {}
+    return model("Paid", price=model("Price", cents=int, **fields))
+
+
 @pytest.mark.parametrize("model", LIBRARIES)
-@pytest.mark.parametrize("was_always_stored", [False, True])
-def test_changed_default_is_reported_if_an_event_relies_on_it(
-    deploy: Deploy, open_journal: Open, model: Any, was_always_stored: bool, caplog: pytest.LogCaptureFixture
+def test_changed_default_is_refused_until_the_new_value_is_passed_explicitly(
+    deploy: Deploy, open_journal: Open, model: Any
 ) -> None:
-    def paid(**currency: Any) -> Any:
-        return model("Paid", price=model("Price", cents=int, **currency))
+    deploy(paid(model), {"price": {"cents": 5}})
+    deploy(paid(model, "EUR"))
 
-    if not was_always_stored:
-        deploy(paid(), {"price": {"cents": 5}})
-    deploy(paid(currency=(str, "EUR")), {"price": {"cents": 5}})
-    in_dollars = paid(currency=(str, "USD"))
+    with refused("the default of Price.currency has changed.* keep the old default, and pass the new value"):
+        deploy(paid(model, "USD"))
+    deploy(paid(model, "EUR"), {"price": {"cents": 5, "currency": "USD"}})
 
-    with open_journal(events=in_dollars, readonly=True) as j:
-        assert [finding.kind for finding in j.store.verify(deep=True)] == ([] if was_always_stored else ["default"])
-    deploy(in_dollars)
-    assert ("the default of Price.currency has changed" in caplog.text) != was_always_stored
+    assert [event.data.price.currency for event in open_journal(events=paid(model, "EUR")).read()] == ["EUR", "USD"]
 
 
-def test_changed_default_of_an_omitted_field_is_reported(
-    deploy: Deploy, open_journal: Open, caplog: pytest.LogCaptureFixture
+@pytest.mark.parametrize("first", [paid(struct), paid(struct, "EUR")], ids=["added", "always there"])
+def test_default_that_no_stored_event_relies_on_can_change(
+    deploy: Deploy, first: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
-    def paid(currency: str) -> Any:
+    deploy(first)
+    deploy(paid(struct, "EUR"), {"price": {"cents": 5}})
+
+    deploy(paid(struct, "USD"))
+
+    assert "the default of" not in caplog.text
+
+
+def test_changed_default_of_an_omitted_field_is_refused_until_one_start_warns(deploy: Deploy) -> None:
+    def omitting(currency: str) -> Any:
         return msgspec.defstruct("Paid", [("currency", str, currency)], omit_defaults=True)
 
-    deploy(paid("EUR"), {})
+    deploy(omitting("EUR"), {})
 
-    with open_journal(events=paid("USD"), readonly=True) as j:
-        assert [finding.kind for finding in j.store.verify(deep=True)] == ["default"]
-    deploy(paid("USD"))
-    assert "type_changed" in caplog.text
+    with refused('default of Paid.currency has changed.*check_types="warn"$'):
+        deploy(omitting("USD"))
+    deploy(omitting("USD"), check_types="warn")
+    for currency in ("USD", "EUR"):
+        deploy(omitting(currency))
+
+
+def test_upcast_excuses_a_changed_default_only_if_it_fills_in_the_field(deploy: Deploy) -> None:
+    deploy(struct("Paid", tag="paid"), {"type": "paid"})
+    deploy(struct("Paid", tag="paid", currency=(str, "EUR")))
+    in_dollars = struct("Paid", tag="paid", currency=(str, "USD"))
+
+    with refused("default of Paid.currency has changed"):
+        deploy(in_dollars, upcast={"paid": dict})
+    deploy(in_dollars, upcast={"paid": lambda old: {"currency": "EUR"} | old})
+
+
+def test_changed_default_is_refused_on_a_restored_backup(open_journal: Open, deploy: Deploy, tmp_path: Path) -> None:
+    deploy(paid(struct), {"price": {"cents": 5}})
+    with open_journal(events=paid(struct, "EUR")) as j:
+        j.store.backup(tmp_path / "backup")
+    journal.restore(tmp_path / "backup", tmp_path / "restored")
+
+    with refused("default of Price.currency has changed"):
+        open_journal(tmp_path / "restored", events=paid(struct, "USD"))

@@ -133,7 +133,7 @@ def test_events_that_no_read_returns_are_not_checked(open_journal: Open) -> None
 
 def test_changed_default_is_reported_for_the_events_that_rely_on_it(open_journal: Open) -> None:
     first = models.dataclass("Invoiced", cents=int)
-    in_euros = models.dataclass("Invoiced", cents=int, currency=(str, "EUR"))
+    in_euros = models.dataclass("Invoiced", cents=int, currency=(journal.Ignorable[str], "EUR"))
     in_dollars = models.dataclass("Invoiced", cents=int, currency=(str, "USD"))
     with open_journal(events=first) as j:
         old = j.append("ann", first(cents=500), op_id="without a currency")
@@ -143,8 +143,9 @@ def test_changed_default_is_reported_for_the_events_that_rely_on_it(open_journal
         j.append("ann", in_euros(cents=500), op_id="with a currency")
 
     with open_journal(events=in_dollars, readonly=True) as j:
-        (finding,) = j.store.verify(deep=True)
+        refusal, finding = j.store.verify(deep=True)
 
+    assert refusal.kind == "misread"
     assert (finding.table, finding.kind, finding.position) == ("events", "default", old.position)
     assert finding.problem.startswith("1 event ")
     assert "Invoiced.currency" in finding.problem
@@ -190,7 +191,8 @@ def test_changed_default_that_a_timer_relies_on_is_reported(open_journal: Open) 
     open_journal(events=models.dataclass("Renewed", cents=int, currency=(str, "EUR"))).close()
 
     with open_journal(events=models.dataclass("Renewed", cents=int, currency=(str, "USD")), readonly=True) as j:
-        assert [(finding.table, finding.kind) for finding in j.store.verify(deep=True)] == [("timers", "default")]
+        findings = [(finding.table, finding.kind) for finding in j.store.verify(deep=True)]
+    assert findings == [("types", "misread"), ("timers", "default")]
 
 
 @pytest.mark.parametrize("method", ["schedule", "cron"])

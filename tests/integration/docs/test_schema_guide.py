@@ -89,7 +89,7 @@ def pay(release: Any, location: str) -> list[object]:
     return list(release.bank.deliveries())
 
 
-def test_old_worker_pays_too_much_if_the_fee_is_a_field(location: str) -> None:
+def test_old_worker_that_starts_later_pays_too_much_if_the_fee_is_a_field(location: str) -> None:
     edit("payouts.py", "    cents: int\n", "    cents: int\n    fee: int = 0\n")
     old, new = releases()
     append(new, location, "ann", new.Payout(1000, fee=100))

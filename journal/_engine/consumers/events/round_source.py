@@ -90,4 +90,4 @@ class RoundSource(CursorSource):
             if not page:
                 return
             for envelope in resolutions.readable_envelopes(store, self._options.stream, page):
-                yield [self._hooks.schema.decode_operation(envelope)]
+                yield [self._hooks.schema.for_intents.decode_operation(envelope)]

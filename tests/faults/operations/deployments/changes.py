@@ -90,12 +90,13 @@ RENAME_COMMAND = {"sell": "place"}
 HURRIED = [
     Change("Change nothing", WORKS, {}),
     # Events
-    Change("Add a field that old code may ignore", WORKS, field_after(NOTE, 'referrer: str = ""')),
-    Change("Add a field that old code must not ignore", WRONG, USED_COUPON),
+    Change("Add a field that old code may ignore", WORKS, field_after(NOTE, 'referrer: journal.Ignorable[str] = ""')),
+    Change("Add a field that old code must not ignore", REPORTED, USED_COUPON, subject="coupon"),
     Change(
         "Add a required field to an event",
         STOPS,
         field_after("channel: Channel", "shop: int") | {"discount=300": "shop=1, discount=300"},
+        subject="shop",
     ),
     Change("Remove an event's unused field", WORKS, {NOTE: ""}),
     Change(
@@ -126,7 +127,7 @@ HURRIED = [
     ),
     Change(
         "Change a default that stored events rely on",
-        REPORTED,
+        REFUSED,
         {"coupon: int = 0": "coupon: int = 100", "discount=300": "discount=200"},
         after=(NO_SNAPSHOTS, COUPON),
         subject="coupon",
