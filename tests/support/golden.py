@@ -12,6 +12,7 @@ import journal
 from journal._backends.lmdb import owners
 from journal._base.format.records import FORMAT_VERSION, OwnerRow
 from journal._base.format.tables import IDENTITIES, STEPS, TAG_NEEDS, TAGS
+from journal._engine.log import hooks
 from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain
 from tests.support.lmdb_files import read_rows
 from tests.support.stubs import START, RecordingLogger
@@ -23,11 +24,17 @@ TUPLE_KEY = ("é\x00", -256, 0, 2**64)
 REQUEST = {"amount": 5, "currency": "EUR"}
 OWNER = (0x1122334455667788, OwnerRow(4_321, 987_654, "boot", 1, 77))
 REDUCER = journal.Reducer(int, lambda count, _: count + 1, int)
+CODE = bytes([3, 11, *range(16)])
+"""Stands for the digest of `REDUCER`, which depends on the version of Python."""
 
 
 def build(directory: Path) -> None:
     """Create a journal whose rows are the same on every run."""
-    with patch("os.urandom", lambda size: bytes(range(size))), patch.object(owners, "claim", lambda _: OWNER):
+    with (
+        patch("os.urandom", lambda size: bytes(range(size))),
+        patch.object(owners, "claim", lambda _: OWNER),
+        patch.object(hooks, "code_digest", lambda *_: CODE),
+    ):
         j = journal.open(
             directory,
             create=True,

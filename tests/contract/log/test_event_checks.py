@@ -248,9 +248,14 @@ def test_unreadable_timers_are_reported_but_not_one_that_is_cancelled_meanwhile(
     assert list(findings) == []
 
 
-def test_snapshots_of_a_changed_reducer_are_reported_until_its_version_is_increased(path: Path) -> None:
+def test_change_outside_a_reducers_code_is_reported_until_its_version_is_increased(path: Path) -> None:
     def release(fee: int, version: int = 1) -> journal.Journal:
-        balance = journal.Reducer(int, lambda total, cents: total + cents - fee, int, snapshot_every=1, version=version)
+        settings = {"fee": fee}
+
+        def apply(total: int, cents: int) -> int:
+            return total + cents - settings["fee"]
+
+        balance = journal.Reducer(int, apply, int, snapshot_every=1, version=version)
         return journal.open(path, create=True, state=balance)
 
     with release(fee=0) as j:

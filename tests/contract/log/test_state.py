@@ -223,9 +223,10 @@ def test_load_replays_only_operations_after_snapshot(open_journal: Open) -> None
         applied.append(entry["n"])
         return apply_entry(account, entry)
 
-    j = open_journal(state=summing(snapshot_every=3))
+    j = open_journal(state=summing(snapshot_every=3, apply=apply))
     put(j, 1, 2, 3, 4)
     j.close()
+    applied.clear()
     j = open_journal(state=summing(snapshot_every=3, apply=apply))
 
     assert j.load("s").state == Account(10, [1, 2, 3, 4])

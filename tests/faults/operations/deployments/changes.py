@@ -148,7 +148,7 @@ HURRIED = [
     Change("Rename a result's required field", STOPS, {"depot": "site"}),
     Change("Add a member to a result's enum", WORKS, new_member("Depot", "NORTH")),
     # Reducers, commands, intents and read models
-    Change("Change a reducer", REPORTED, REDUCER, subject="changed the reducer"),
+    Change("Change a reducer", WORKS, REDUCER),
     Change("Change a read model", WRONG, READ_MODEL),
     Change("Rename a command", STOPS, RENAME_COMMAND),
     Change(
