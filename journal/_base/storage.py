@@ -130,6 +130,8 @@ class Write(msgspec.Struct, gc=False):
         via: "outbox" or "timer", if that is where the events come from. It is only logged.
         tags: For each event of `records`, the `tag_value_key` of each of its values. The store puts the rows of
             `tag_rows`. It may be empty if no event has a value.
+        assumed_empty: A range that the caller has not read. Unless it is empty at some moment during the commit, the
+            result is a `NotEmptyError`. Only a remote store checks this, and only for a request, not a decided write.
     """
 
     guards: dict[bytes, int] = {}
@@ -142,6 +144,7 @@ class Write(msgspec.Struct, gc=False):
     restored_at: int | None = None
     via: str | None = None
     tags: Sequence[Sequence[bytes]] = ()
+    assumed_empty: KeyRange | None = None
 
     def __iter__(self) -> Answered[Receipt | Conflict]:
         return (yield self)
@@ -166,14 +169,20 @@ class Decision(msgspec.Struct, frozen=True):
             store tries this once. If it is rejected, the store calls `decide`, and the write keeps its place in the
             queue.
         required: Guards for some of the keys that the guess guards. If one of these fails, the `Conflict` is final.
+        assumed_empty: As in `Write`. It is checked even if `decide` raises.
     """
 
     decide: Callable[[Reader, DecisionCache], Write]
     guess: Callable[[DecisionCache], Write | None] | None = None
     required: dict[bytes, int] = {}
+    assumed_empty: KeyRange | None = None
 
     def __iter__(self) -> Answered[Receipt | Conflict]:
         return (yield self)
+
+
+class NotEmptyError(Exception):
+    """A request was rejected because its `assumed_empty` range has a row."""
 
 
 class Receipt(msgspec.Struct, frozen=True, gc=False):

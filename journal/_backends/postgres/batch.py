@@ -5,6 +5,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable
 from functools import lru_cache
+from hashlib import sha256
 from operator import itemgetter
 from typing import Final, Literal
 from zlib import crc32
@@ -13,6 +14,7 @@ import msgspec
 
 from journal._backends.postgres import binary
 from journal._backends.postgres.format import PackedRow, describe, load_row
+from journal._backends.postgres.reader import query_for_any_row
 from journal._backends.rewrites import RewritePlan
 from journal._base.format.chain import chained_fields
 from journal._base.format.packing import encode
@@ -28,9 +30,13 @@ _APPLIED, _CONFLICT, _RETRY = b"acr"
 DELETE: Final = -1
 _ANY_RECORD: Final = b""
 """A key that stands for the log itself. Only the range of `read_log` contains it."""
+_NO_ROWS: Final = b"\xdd\0\0\0\0"
+"""An empty list, as the SQL function `pack_list` encodes it."""
 
 _decode_result: Final = msgspec.msgpack.Decoder(tuple[int, bytes, list[tuple[list[PackedRow], list[int]]]]).decode
 _pack_record_start: Final = struct.Struct(">i iii iii iiq iiq").pack
+_encode_reads: Final = lru_cache(maxsize=1)(binary.composites)
+"""Consecutive appends have the same reads."""
 _NEW_WORK: Final = SpaceClass.NEW_WORK
 
 
@@ -55,13 +61,16 @@ class PostgresBatch(msgspec.Struct):
     _wanted: list[bytes] = []
     _rewrites: bytes = binary.NULL
 
-    def add(self, write: Write, reads: dict[bytes, bytes], plan: RewritePlan | None) -> None:
+    def add(
+        self, write: Write, reads: dict[bytes, bytes], plan: RewritePlan | None, assumed_empty: KeyRange | None = None
+    ) -> None:
         """Add a write.
 
         Args:
             write: The write.
             reads: The queries behind the write, with the SHA-256 hash of each result.
             plan: The changes that apply its rewrites, if it has any. No further write may then be added.
+            assumed_empty: A range of keys. If it has a row, the server asks for a retry.
 
         Raises:
             WriteTooLargeError: The write is too large.
@@ -88,6 +97,8 @@ class PostgresBatch(msgspec.Struct):
                 self._needs_lock = True
         if write.space_class is _NEW_WORK:
             self._new_work.append(number)
+        if assumed_empty:
+            self._reads.append(_encode_empty_read(number, assumed_empty))
         for query, digest in reads.items():
             self._reads.append(
                 binary.to_composite(binary.integer(number), binary.composite(query), binary.bytea(digest))
@@ -126,7 +137,7 @@ class PostgresBatch(msgspec.Struct):
             binary.integer(self._count),
             binary.composites(list(map(_Stage.encode, self._stages))),
             binary.integers(self._new_work),
-            binary.composites(self._reads) if self._reads else binary.NULL,
+            _encode_reads(tuple(self._reads)) if self._reads else binary.NULL,
             self._rewrites,
             binary.composites(self._wanted) if self._wanted else binary.NULL,
             binary.NULL if reserve_for is None else binary.bigint(reserve_for),
@@ -301,6 +312,13 @@ def changes_of(write: Write, records_before: int) -> tuple[dict[bytes, int], dic
 @lru_cache(maxsize=256)
 def _encode_labels(kind: str, phase: str | None, stream: bytes | None) -> bytes:
     return binary.text(kind) + binary.text(phase) + binary.bytea(stream)
+
+
+@lru_cache(maxsize=256)
+def _encode_empty_read(number: int, keys: KeyRange) -> bytes:
+    """Return the SQL type `read` for a scan that has found nothing."""
+    digest = sha256(_NO_ROWS).digest()
+    return binary.to_composite(binary.integer(number), binary.composite(query_for_any_row(keys)), binary.bytea(digest))
 
 
 def _encode_rewrites(plan: RewritePlan) -> bytes:

@@ -205,6 +205,11 @@ _cached_query: Final = lru_cache(maxsize=256)(encode_query)
 """Consumers repeat the same few queries, often several times in one round."""
 
 
+def query_for_any_row(keys: KeyRange) -> Query:
+    """Return the query that reads the first row of a range."""
+    return _cached_query("scan", low=keys[0], high=keys[1], count=1)
+
+
 def query_for_key(key: bytes) -> Query:
     """Return the query that reads one row."""
     return _cached_query("get", keys=(key,))

@@ -33,14 +33,16 @@ from journal._backends.postgres.client import (
     StatementError,
 )
 from journal._backends.postgres.decisions import DECISIONS_MAX, DecisionReader, DependencyError, Results, prefetch
+from journal._backends.postgres.format import unpack
 from journal._backends.postgres.listener import EVENT
 from journal._backends.postgres.owners import Heartbeat
+from journal._backends.postgres.reader import query_for_any_row
 from journal._backends.postgres.recent import RecentReads
 from journal._backends.postgres.schema import require_current
 from journal._backends.postgres.session import COMMIT, ServerSession, Version, Witness
 from journal._backends.rewrites import affected_positions, plan_rewrites
 from journal._base.format.records import INTENT, OperationRecord, StoredEffectEvent
-from journal._base.storage import Conflict, Decision, Pending, Reader, Receipt, Write, read_restored
+from journal._base.storage import Conflict, Decision, NotEmptyError, Pending, Reader, Receipt, Write, read_restored
 from journal.errors import JournalBusyError, JournalClosedError, JournalFullError, JournalUnavailableError
 
 _BATCH_WRITES_MAX: Final = 256
@@ -66,6 +68,7 @@ class _Entry(msgspec.Struct):
     outcome: Any = None
     queries: Collection[bytes] = ()
     may_guess: bool = True
+    has_seen_empty: bool = False
     required: dict[bytes, int] | None = None
 
     def decide(self, decision: Decision, reader: Reader, cache: dict[Any, Any]) -> Write:
@@ -154,6 +157,10 @@ class Writer:
                 continue
             entry.outcome = entry.pending.request
             recorder = None
+            assumed_empty = None if entry.losses else entry.outcome.assumed_empty
+            if entry.losses and self._finds_row(entry, results):
+                entry.pending.result = NotEmptyError()
+                continue
             if isinstance(entry.outcome, Decision):
                 recorder = DecisionReader(self._session, results, batch.changed_keys())
                 # Other writers wait while a retry reads, and it mostly reads the same rows again.
@@ -181,7 +188,7 @@ class Writer:
                 stored = recorder.read_pruned(affected_positions(write.rewrites))
                 plan = plan_rewrites(write.rewrites, stored, self._session.witness.head + len(write.records))
             try:
-                batch.add(write, recorder.reads if recorder else {}, plan)
+                batch.add(write, recorder.reads if recorder else {}, plan, assumed_empty)
             except WriteTooLargeError as error:
                 entry.pending.result = ValueError(str(error))
                 cache.clear()
@@ -194,6 +201,16 @@ class Writer:
             if write.rewrites or batch.size >= _BATCH_BYTES_MAX:
                 break
         return entries, batch
+
+    def _finds_row(self, entry: _Entry, results: Results) -> bool:
+        """Return whether a rejected write's `assumed_empty` has a row. The read also fetches what its retry needs."""
+        keys = entry.pending.request.assumed_empty
+        if keys is None or entry.has_seen_empty:
+            return False
+        query = query_for_any_row(keys)
+        DecisionReader(self._session, results, []).send([query, *entry.queries][:DECISIONS_MAX])
+        entry.has_seen_empty = not unpack(results[query])
+        return not entry.has_seen_empty
 
     def _is_outdated(self, write: Write) -> bool:
         """Return whether a write was made without knowing of a restore or of lost commits."""

@@ -28,6 +28,7 @@ from typing import Any, Final, overload
 from uuid import UUID
 
 import msgspec
+from msgspec.structs import replace
 
 from journal._base.codec.keys import check_name, encode_key
 from journal._base.format.records import COMMAND_KEY_PART, ERASED, OperationRecord, StepRecord, TimerRow
@@ -44,7 +45,7 @@ from journal._base.primitives.requests import (
     Steps,
 )
 from journal._base.primitives.validation import check_not_generator, check_stream, is_coroutine_function
-from journal._base.storage import Conflict, Reader, Receipt, Row, Write, read_together
+from journal._base.storage import Conflict, KeyRange, NotEmptyError, Reader, Receipt, Row, Write, read_together
 from journal._base.support.generics import T
 from journal._base.support.sizes import ACTOR_BYTES_MAX, OP_ID_BYTES_MAX
 from journal._base.support.times import to_datetime
@@ -62,7 +63,7 @@ from journal._engine.log.empty_loads import CommandLoad
 from journal._engine.log.hooks import Hooks, StreamState, as_hook
 from journal._engine.log.metadata import decode_metadata, encode_metadata
 from journal._engine.log.new_operation import NewOperation, WriteSize
-from journal._engine.log.outbox import undrained_error
+from journal._engine.log.outbox import drain_streams, has_entries
 from journal._engine.log.reading import records_at
 from journal._engine.log.snapshots import StateLoader
 from journal._engine.log.streams import FIRST_EPOCH, Epoch, read_epochs, sequence_of
@@ -287,7 +288,7 @@ class CommandCall(msgspec.Struct):
         guards: What else must hold at the commit, if this is the call of an `Execute`.
         ending: The step that such a call stores in the same commit.
         was_lost: Whether the old logs show that such a call has succeeded.
-        undrained: The streams that such a call may not use yet, because they have an event in the outbox.
+        is_outbox_drained: Whether such a call has just found that no stream has an entry left in the outbox.
     """
 
     ctx: Context
@@ -302,7 +303,7 @@ class CommandCall(msgspec.Struct):
     guards: dict[bytes, int] = {}
     ending: StepRecord | None = None
     was_lost: bool = False
-    undrained: set[str] = set()
+    is_outbox_drained: bool = False
 
     @property
     def step_key(self) -> Key:
@@ -313,12 +314,21 @@ class CommandCall(msgspec.Struct):
         """Run the function until its events are stored, or until it fails on current states with an unused key."""
         pause = PollDelay()
         may_assume = self.ctx.store.is_remote
+        # Cancelling timers adds no event, so it has to work even in a stream that is blocked.
+        follows_outbox = self.ctx.drains_outbox and fires_timers and not self.is_outbox_drained
+        assumed_empty = self.ctx.assumed_empty if follows_outbox else None
+        drained: set[str] = set()
         while True:
-            attempt = _CommandAttempt(self, may_assume=may_assume, fires_timers=fires_timers)
+            attempt = _CommandAttempt(self, assumed_empty, may_assume=may_assume, fires_timers=fires_timers)
             may_assume = False
             try:
                 yield Callback(as_hook, (attempt.decide,))
+                if follows_outbox and not assumed_empty and (yield from attempt.drain(drained)):
+                    continue
                 return (yield from attempt.commit())
+            except NotEmptyError:
+                assumed_empty = None
+                continue
             except (JournalUnavailableError, CommitFailedError):
                 # Don't look for the key after an outage. That read may fail as well, or it may find our own
                 # commit before the store has confirmed it, and we would report events that can still be lost.
@@ -326,7 +336,7 @@ class CommandCall(msgspec.Struct):
             except Exception as error:  # noqa: BLE001 - raised below, unless an earlier call or an old state caused it
                 failure = error
 
-            due_timers, current = yield from Read(attempt.read_causes_of_failure)
+            has_enqueued, due_timers, current = yield from Read(attempt.read_causes_of_failure)
             if self.guards and (keys := current.failed(self.guards)):
                 raise GuardError(keys)
             # Check the key before the remaining causes. If an earlier call with this key has committed, our
@@ -337,6 +347,12 @@ class CommandCall(msgspec.Struct):
                 raise EffectPrunedError(self.step_key, tombstone.position)
             if step is not None:
                 return (yield from Read(partial(self.read_events, step)))
+            # The function may only have raised because its streams lack their enqueued events. Run it again even if we
+            # find none, because another process may have drained them since the read above.
+            if follows_outbox and has_enqueued and not attempt.used_streams() <= drained:
+                assumed_empty = None
+                yield from attempt.drain(drained)
+                continue
             if due_timers:
                 yield from firing.fire_before_command(self.ctx, self.hooks, due_timers)
                 continue
@@ -396,7 +412,10 @@ class _CommandAttempt:
         step_keys: The keys of the rows of the step and its tombstone.
     """
 
-    def __init__(self, call: CommandCall, *, may_assume: bool, fires_timers: bool) -> None:
+    def __init__(
+        self, call: CommandCall, assumed_empty: KeyRange | None, *, may_assume: bool, fires_timers: bool
+    ) -> None:
+        self._assumed_empty = assumed_empty
         self._call = call
         self._may_assume = may_assume
         self._encoded_key = encode_key(call.step_key)
@@ -537,6 +556,19 @@ class _CommandAttempt:
         self.load(stream)
         return self._with_own_events.get(stream, self._loaded[stream]).json
 
+    def used_streams(self) -> set[str]:
+        """Return the streams that the function has loaded or changed."""
+        return set(self._used_streams.values())
+
+    def drain(self, drained: set[str]) -> Steps[bool]:
+        """Drain the used streams that aren't in `drained`, and add them to it. Return whether they had any entry."""
+        streams = self.used_streams() - drained
+        had_entries = bool(streams) and (
+            yield from drain_streams(self._call.ctx, self._call.hooks, streams, "this command")
+        )
+        drained |= streams
+        return had_entries
+
     def commit(self) -> Steps[Results]:
         """Store the events and the key."""
         expected = {name: state.sequence for name, state in self._loaded.items() if name in self._events_by_stream}
@@ -572,13 +604,13 @@ class _CommandAttempt:
         is_harmless_repeat = self._call.was_lost and not self._events and not self._timer_edits
         return [] if is_harmless_repeat else list(self._used_streams.values())
 
-    def read_causes_of_failure(self, reader: Reader) -> tuple[list[TimerRow], Conflict]:
-        """Read the timers that have to fire before the command, and the current row of each guard."""
-        # Read the timers first. Otherwise another process could fire one between the two reads. We would
+    def read_causes_of_failure(self, reader: Reader) -> tuple[bool, list[TimerRow], Conflict]:
+        """Read whether the outbox has entries, the timers that have to fire first, and the row of each guard."""
+        # Read the guards last. Otherwise another process could fire a timer between the reads. We would
         # see neither the timer nor its event, and raise a refusal that was based on the state before it.
         read_timers = partial(timer_rows.read, streams=self._used_streams.values())
-        stored, current = read_together(reader, read_timers, self.read_guarded_rows)
-        return self._due_timers(reader, stored), current
+        has_enqueued, stored, current = read_together(reader, has_entries, read_timers, self.read_guarded_rows)
+        return has_enqueued, self._due_timers(reader, stored), current
 
     def read_guarded_rows(self, reader: Reader) -> Conflict:
         """Read the current row of each guard."""
@@ -704,7 +736,7 @@ class _CommandAttempt:
         no_timers = dict.fromkeys(self._used_streams, 0)
         write = Write(self._guards | no_timers, steps, restored_at=self._restored_at)
         try:
-            reply = yield from request_with(write)
+            reply = yield from replace(request_with(write), assumed_empty=self._assumed_empty)
         except CorruptRecordError:  # If the corrupt row is one with timers, the command can still proceed.
             return (yield from self._send_with_timers(request_with, steps))
         if isinstance(reply, Conflict):
@@ -722,7 +754,7 @@ class _CommandAttempt:
         if call.ctx.store.is_restored:
             ids = [(stream, command_event_id(call.key, 1)) for stream in self._streams_with_only_timers()]
             write.rows = yield from Read(partial(holds.early_command_rows, ids))
-        reply = yield from update.joined_with(request_with(write))
+        reply = yield from replace(update.joined_with(request_with(write)), assumed_empty=self._assumed_empty)
         if isinstance(reply, Conflict):
             self._reject_if_changed(reply)
         else:
@@ -756,8 +788,6 @@ class _CommandAttempt:
     def _check_use(self, stream: str) -> str:
         self._check_running()
         stream = check_stream(stream)
-        if stream in self._call.undrained:
-            raise undrained_error(self._call.ctx, stream, "this command")
         self._used_streams[timer_rows.key_of(stream)] = stream
         return stream
 

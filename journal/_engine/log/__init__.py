@@ -14,7 +14,7 @@ These data tables are written explicitly:
     CURSORS     the positions that readers have saved, which limit compaction
     DELETIONS   the payloads that a compaction still has to drop
     OUTBOX      events that an application's transaction has committed, and that are not in the log yet
-    UNCHECKED   entries of `OUTBOX` that wait for a handle with `validate` or `authorize`
+    UNCHECKED   entries of `OUTBOX` that wait for a handle with their type, `validate` or `authorize`
     REFUSED     entries of `OUTBOX` that could not be appended
     TAGS        the events by values that the application derives from them; see `tags`
 

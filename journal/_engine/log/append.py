@@ -28,7 +28,7 @@ from journal._engine.log.new_operation import Appended, NewOperation, WriteSize
 from journal._engine.log.schemas import Schema
 from journal._engine.log.streams import FIRST_EPOCH, Epoch, epoch_of
 from journal._engine.log.tags import appending as tags
-from journal.errors import IdentityConflictError, InvalidOperationError
+from journal.errors import IdentityConflictError, InvalidOperationError, JournalBusyError
 from journal.values import AlreadyCommitted, Committed
 
 Draft = tuple[bytes, Any]
@@ -93,6 +93,8 @@ def commit_operations(
     To avoid a read, the first write assumes that the cached epochs are current and that every op_id is new. If not, the
     store returns a `Conflict` with the current epochs and the existing events, and the rest are written again.
 
+    Without `commit`, the events go after those that are enqueued for their streams. With it, the caller sees to that.
+
     If `commit` guards the epochs of some streams, pass those as `assumed_epochs`. Its guards replace the guards with
     the same keys here, so both must agree. For a command, `used_streams` are all those that it has used.
 
@@ -100,8 +102,12 @@ def commit_operations(
         IdentityConflictError: An op_id is stored with other content, or `is_indivisible` is set and some are stored,
             but not all in one commit. Also raised for an op_id that was erased in an earlier epoch.
         JournalBusyError: For `wait_timeout`, other processes kept building a tag that the handle lacks. Also raised
-            if a restore holds one of the streams, and this request is not the next one that it has lost.
+            if a restore holds one of the streams, and this request is not the next one that it has lost, or if
+            one of the streams has an enqueued event that this handle can't append.
     """
+    assumed_empty = ctx.assumed_empty
+    if ctx.drains_outbox and commit is None and assumed_empty is None:
+        yield from _drain_first(ctx, hooks, operations, expected)
     epochs = _epochs_of(hooks, operations, None)
     epochs.update(assumed_epochs)
     results: dict[NewOperation, _Result] = {}
@@ -134,28 +140,39 @@ def commit_operations(
             if conflict is None:
                 raise
         reply: storage.Receipt | storage.Conflict
-        if conflict is not None:
-            reply = conflict
-        elif hooks.run_on_append or replica is not None:
-            checked = CheckedWrite(
-                hooks=hooks,
-                guards=guards,
-                new=new,
-                operations=records,
-                epochs=written_epochs,
-                expected=expected,
-                replica=replica,
-                tagging=tagging,
-                is_authorized=is_authorized,
-            )
-            reply = yield from checked.commit(commit, is_remote=ctx.store.is_remote)
-        else:
-            write = tagged(storage.Write(with_sequences(guards, expected) if expected else guards, records), tagging)
-            write.answer = Appended(new)
-            if commit is None:
-                reply = yield from write
+        try:
+            if conflict is not None:
+                reply = conflict
+            elif hooks.run_on_append or replica is not None:
+                checked = CheckedWrite(
+                    hooks=hooks,
+                    guards=guards,
+                    new=new,
+                    operations=records,
+                    epochs=written_epochs,
+                    expected=expected,
+                    replica=replica,
+                    tagging=tagging,
+                    is_authorized=is_authorized,
+                    assumed_empty=assumed_empty,
+                )
+                reply = yield from checked.commit(commit, is_remote=ctx.store.is_remote)
             else:
-                reply = yield from commit(partial(extended, write), records)
+                write = tagged(
+                    storage.Write(with_sequences(guards, expected) if expected else guards, records), tagging
+                )
+                write.answer = Appended(new)
+                if commit is None:
+                    write.assumed_empty = assumed_empty
+                    reply = yield from write
+                else:
+                    reply = yield from commit(partial(extended, write), records)
+        except storage.NotEmptyError:
+            if commit is not None:
+                raise
+            assumed_empty = None
+            yield from _drain_first(ctx, hooks, operations, expected)
+            continue
         if isinstance(reply, storage.Receipt):
             results |= _answer_new(new, records, reply)
             break
@@ -179,6 +196,18 @@ def commit_operations(
         if are_new and new:
             tag_deadline = tags.check_deadline(ctx, hooks, new, tag_deadline)
     return [results[each] for each in operations]
+
+
+def _drain_first(
+    ctx: Context, hooks: Hooks, operations: list[NewOperation], expected: Mapping[str, int]
+) -> Steps[None]:
+    """Append the enqueued events of a write's streams. A write that only repeats stored events needn't wait for any."""
+    try:
+        yield from ctx.drain_streams(ctx, hooks, {*expected, *(each.stream for each in operations)}, "this write")
+    except JournalBusyError:
+        for each in operations:
+            if not (yield from Read(partial(find, hooks=hooks, stream=each.stream, op_id=each.op_id))):
+                raise
 
 
 def _pass_holds(

@@ -12,7 +12,17 @@ from msgspec.structs import replace
 from journal._base.format.records import OperationRecord, ReplicaRecord
 from journal._base.format.tables import STREAMS, replica_key
 from journal._base.primitives.requests import Steps
-from journal._base.storage import Conflict, Decision, DecisionCache, Reader, Receipt, Row, Write, sequence_guard
+from journal._base.storage import (
+    Conflict,
+    Decision,
+    DecisionCache,
+    KeyRange,
+    Reader,
+    Receipt,
+    Row,
+    Write,
+    sequence_guard,
+)
 from journal._engine.log.hooks import Hooks, StreamState, as_hook
 from journal._engine.log.new_operation import Appended, NewOperation
 from journal._engine.log.snapshots import StaleStateError, StateLoader, catch_up_all
@@ -39,6 +49,7 @@ class CheckedWrite(msgspec.Struct):
         replica: A replica of the first event's stream. If it is new, it is bound in the same commit.
         tagging: Has the `tags` and `restored_at` for the write.
         is_authorized: Whether the events come from timers, for which `authorize` ran when they were set.
+        assumed_empty: See `Write`. It only applies without a `Commit`.
     """
 
     hooks: Hooks
@@ -50,6 +61,7 @@ class CheckedWrite(msgspec.Struct):
     replica: str | None
     tagging: Write
     is_authorized: bool
+    assumed_empty: KeyRange | None
     _loaders: dict[str, StateLoader] = {}  # by each stream that has a state
     _loaded: dict[str, StreamState] = {}  # The handle's cache may be too small to keep these until the commit.
     _generation: int = 0
@@ -64,7 +76,7 @@ class CheckedWrite(msgspec.Struct):
         while True:
             try:
                 if commit is None:
-                    reply = yield from request_with(None)
+                    reply = yield from request_with(None, self.assumed_empty)
                 else:
                     reply = yield from commit(request_with, self.operations)
                 return self._finish(reply) if isinstance(reply, Receipt) else reply
@@ -72,10 +84,10 @@ class CheckedWrite(msgspec.Struct):
                 self._generation = self.hooks.states.generation
             self._loaded = yield from catch_up_all(self.hooks, self._loaders)
 
-    def _request(self, extra: Write | None) -> Decision:
-        return Decision(partial(as_hook, self._decide, extra))
+    def _request(self, extra: Write | None, assumed_empty: KeyRange | None = None) -> Decision:
+        return Decision(partial(as_hook, self._decide, extra), assumed_empty=assumed_empty)
 
-    def _guessing_request(self, extra: Write | None) -> Decision:
+    def _guessing_request(self, extra: Write | None, assumed_empty: KeyRange | None = None) -> Decision:
         """Return a request that saves a round trip if all states are probably known.
 
         The events of a guess may turn out to be repeats or conflicts, which `validate` and `authorize` must not see.
@@ -83,10 +95,10 @@ class CheckedWrite(msgspec.Struct):
         states = {stream: state for stream in self._loaders if (state := self._assumed_state(stream))}
         lacks_state = len(states) < len(self._loaders)
         if self.hooks.has_checks or self.replica or lacks_state:
-            return self._request(extra)
+            return self._request(extra, assumed_empty)
         required = with_sequences(self.guards, self.expected)
         guess = partial(as_hook, self._guess, states, required, extra)
-        return replace(self._request(extra), guess=guess, required=required)
+        return replace(self._request(extra, assumed_empty), guess=guess, required=required)
 
     def _assumed_state(self, stream: str) -> StreamState | None:
         """Return a stream's probable state, unless its snapshot must be read. An empty stream's may lack its JSON."""

@@ -169,6 +169,8 @@ class _Poll:
         due = [timer for timer in first_timers if timer.at <= due_by and rows.queue_key(timer) in page]
         ready = [timer for timer in due if timer.state in ("pending", "failing") and allowed.allows(timer)]
         if ready:
+            ready = yield from firing.without_blocked(ready)
+        if ready:
             self.fired += yield from firing.fire(ready)
         return ready
 

@@ -30,8 +30,10 @@ def _print_outbox(report: Report, status: Status) -> None:
     print_section("Outbox entries", facts)
     if status.unchecked:
         print_paragraph(
-            f"Only a process with validate or authorize can append {status.unchecked:,} of them. Start your service. "
-            "If you have removed a check, call drain(replace_checks=True) there once."
+            f"Only a process with validate or authorize can append {status.unchecked:,} of them, or one that knows "
+            "their event types. Start your service. "
+            "If you have removed a check, call drain(replace_checks=True) there once. "
+            "If no release will know a type, discard its entries with `journal store outbox discard`."
         )
     if status.outbox > status.unchecked:
         print_paragraph("Waiting entries are appended by a running consumer, or by the next recover() or drain().")

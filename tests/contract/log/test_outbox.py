@@ -77,9 +77,16 @@ def test_entry_that_a_reducer_refuses_does_not_hold_up_the_others(tmp_path: Path
         assert [(entry.op_id, entry.reason) for entry in j.admin.outbox()] == [("b", "Refused: no funds")]
 
 
+def test_append_to_a_local_copy_goes_after_its_entries(tmp_path: Path) -> None:
+    with open_with_entries(tmp_path, ("placed", 1)) as j:
+        j.append("s", 2, op_id="cancelled")
+        assert [event.op_id for event in j.read("s")] == ["placed", "cancelled"]
+
+
 def test_erasure_raises_while_an_entry_of_its_stream_waits(tmp_path: Path) -> None:
-    with open_with_entries(tmp_path, ("waiting", "secret")) as j:
+    with journal.open(tmp_path, create=True) as j:
         j.append_across([("s", "stored", "secret"), ("other", "stored", "secret")])
+    with open_with_entries(tmp_path, ("waiting", "secret")) as j:
         admin = j.admin
         assert admin.erase_stream("other", actor="eve", reason="asked") == 1
         with pytest.raises(journal.errors.InvalidCompactionError, match="waits in the outbox"):

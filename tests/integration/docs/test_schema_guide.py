@@ -13,7 +13,6 @@ from journal import Committed, Intent, Journal, Reducer, Transaction
 from journal.errors import InvalidOperationError
 from tests.integration.docs.listings import listings
 from tests.integration.docs.pages import edit
-from tests.support import cli
 from tests.support.postgres import connect
 
 PAGE = "guides/schema-evolution.md"
@@ -127,7 +126,7 @@ def test_hotfix_after_a_rollback_pays_its_own_events_and_waits_at_the_subclass(l
     assert pay(new, location) == [("ann", 900), ("cat", 1900)]
 
 
-def test_subclass_that_an_old_worker_has_refused_in_the_outbox_is_paid_correctly_after_a_retry(
+def test_subclass_that_an_old_worker_has_left_in_the_outbox_is_paid_correctly_by_the_new_one(
     postgres_url: str,
 ) -> None:
     old, new = releases()
@@ -139,10 +138,7 @@ def test_subclass_that_an_old_worker_has_refused_in_the_outbox_is_paid_correctly
         ):
             web.enqueue(connection, "ann", new.PayoutWithFee(1000, fee=100), op_id="1")
         worker.drain()
-        (refused,) = worker.admin.outbox()
     assert pay(old, postgres_url) == []
-
-    assert cli.run("store", "outbox", "retry", postgres_url, refused.id, "--reason", "deployed").exit_code == 0
 
     assert pay(new, postgres_url) == [("ann", 900)]
 

@@ -202,10 +202,11 @@ class ConsumerCommand:
         The application may have enqueued a cancellation while the previous effect ran. If the command went first, it
         would confirm an order that the customer has cancelled, and the cancellation would be refused.
         """
-        self._call.undrained = set()
+        undrained: set[str] = set()
         if self._has_outbox_entries:
-            self._call.undrained = yield from outbox.drain_or_defer(self._ctx, self._call.hooks)
-        if self._event.stream in self._call.undrained:
+            undrained = yield from outbox.drain_or_defer(self._ctx, self._call.hooks)
+        self._call.is_outbox_drained = not undrained
+        if self._event.stream in undrained:
             raise outbox.undrained_error(self._ctx, self._event.stream, "this command")
 
     def _waiting_for_restore(self) -> EffectEnding:
