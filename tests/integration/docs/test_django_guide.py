@@ -85,14 +85,14 @@ def test_events_follow_the_order_of_the_committed_transactions(j: journal.Journa
     assert [(event.stream, event.data) for event in j.read()] == [("order-7", "placed"), ("order-7", "cancelled")]
 
 
-def test_append_overtakes_an_enqueued_event(j: journal.Journal) -> None:
+def test_append_goes_after_an_enqueued_event(j: journal.Journal) -> None:
     event = 'f"order-{number}", "cancelled"'
     edit("shop/orders.py", f"enqueue(connection, {event}", f"append({event}")
 
     manage("shell", "-c", f"{PLACE_ORDER}orders.cancel(7)")
     j.drain()
 
-    assert [event.data for event in j.read()] == ["cancelled", "placed"]
+    assert [event.data for event in j.read()] == ["placed", "cancelled"]
 
 
 @needs_signals
