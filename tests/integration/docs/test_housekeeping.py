@@ -24,7 +24,7 @@ def test_cleanup_deletes_only_old_payouts(tmp_path: Path, new_journal_location: 
         j.append("seller/ann", "joined", op_id="joined")
         clock.advance(timedelta(days=91))
         j.append("payout/new", 500, op_id="requested")
-        j.recover("payouts", intents=lambda _: [])
+        j.recover("payouts", intents=lambda _: [], start="beginning")
 
         cleanup = import_module("cleanup").nightly_cleanup(j)
         clock.advance(timedelta(days=1))
