@@ -73,7 +73,7 @@ class Receipts:
     def recover(self, **options: Any) -> journal.Settled:
         """Run a program that calls `recover` once and ends. The options are those of `journal.open`."""
         with journal.open(self.location, create=True, events=str, **options) as j:
-            return j.recover(self.name, intents=self._intents)
+            return j.recover(self.name, intents=self._intents, start="beginning")
 
     def leave_uncertain(self, logger: Any) -> None:
         """Stop `recover` at an uncertain mail, and log every record."""
