@@ -280,22 +280,29 @@ class _ExactSchema(Schema):
 
     def decode_page(self, operations: list[bytes]) -> list[Committed] | None:
         events = super().decode_page(operations)
-        return events if all(type(event.data) in self.hookless for event in events or ()) else None
+        for event, operation in zip(events or (), operations, strict=False):
+            if type(event.data) not in self.hookless and self._find_replaced_number(event, decode_envelope(operation)):
+                return None
+        return events
 
     def decode_operation(self, envelope: Committed) -> Committed:
         event = super().decode_operation(envelope)
-        if type(event.data) in self.hookless or IMPORTED in event.metadata:  # An imported event has no intents.
-            return event
-        data, _ = self.apply_upcasts(decode_json(envelope.data))
-        for path, is_number in replacements.find_replaced(self.type_codec, data, event.data).items():
-            if is_number:
-                reason = (
-                    f"{type(event.data).__name__} replaces the stored number at {format_path(path)}, so the event's "
-                    f"effects would use another value. In that class, {replacements.ADVICE}."
-                )
-                error = InvalidOperationError(event.stream, event.op_id, reason, event.position)
-                raise add_mark(add_mark(error, UNREADABLE_EVENT), HAS_ADVICE)
+        if type(event.data) not in self.hookless and (path := self._find_replaced_number(event, envelope)):
+            reason = (
+                f"{type(event.data).__name__} replaces the stored number at {path}, so the event's effects would use "
+                f"another value. In that class, {replacements.ADVICE}."
+            )
+            error = InvalidOperationError(event.stream, event.op_id, reason, event.position)
+            raise add_mark(add_mark(error, UNREADABLE_EVENT), HAS_ADVICE)
         return event
+
+    def _find_replaced_number(self, event: Committed, envelope: Committed) -> str | None:
+        """Return the path of the first number that an event and its envelope disagree about."""
+        if IMPORTED in event.metadata:  # An imported event has no intents.
+            return None
+        data, _ = self.apply_upcasts(decode_json(envelope.data))
+        replaced = replacements.find_replaced(self.type_codec, data, event.data)
+        return next((format_path(path) for path, is_number in replaced.items() if is_number), None)
 
 
 def _without_fingerprint(operation: bytes) -> bytes:
