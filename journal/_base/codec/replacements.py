@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 from datetime import date, datetime
-from decimal import Decimal
+from decimal import Decimal, InvalidOperation
 from typing import Any, Final
 
 import msgspec
@@ -64,3 +64,5 @@ def _is_other_value(data: Any, decoded: Any) -> bool:
         return bool(msgspec.convert(data, type(decoded), strict=False) != decoded)
     except msgspec.ValidationError:  # The value was missing, or was converted to another type, or rounded.
         return type(data) in _NUMBERS and type(decoded) in _NUMBERS
+    except InvalidOperation:  # A signalling NaN can't be compared with anything.
+        return False

@@ -377,7 +377,7 @@ def test_changed_default_does_not_alter_compacted_state(open_journal: Open) -> N
         j.append("s", euros(2), op_id="2")
         j.store.compact("s", 2)
 
-    j = open_journal(events=dollars, state=listing(dollars))
+    j = open_journal(events=dollars, state=listing(dollars), check_types="warn")
 
     assert [(each.n, each.currency) for each in j.load("s").state] == [(1, "EUR"), (2, "EUR")]
 
