@@ -19,7 +19,7 @@ def test_cursor_needs_its_stream_again(j: Journal, stream: str | None) -> None:
     j.append("ann", "sold", op_id="ann-1")
     settled = j.recover(0, intents=paying(paid), stream="ann")
     j.append("ann", "sold", op_id="ann-2")
-    with pytest.raises(ValueError, match="Pass stream='ann' again, and keep a separate cursor"):
+    with pytest.raises(ValueError, match="Pass stream='ann', and keep a separate cursor"):
         j.recover(settled, intents=paying(paid), stream=stream)
     assert paid == ["ann-1"]
 
