@@ -57,8 +57,7 @@ class Permission(msgspec.Struct, frozen=True):
         """Return the name of a hook without which the handle must not fire a stream's timers, if it lacks one."""
         if self.missing_checks:
             return self.missing_checks[0]
-        needs_reducer = stream.startswith(self.reducer_prefixes)
-        if needs_reducer and self.hooks.aggregate_of(stream) is None:
+        if self.hooks.lacks_reducer(stream, self.reducer_prefixes):
             return "reducer"
         return None
 
@@ -66,7 +65,11 @@ class Permission(msgspec.Struct, frozen=True):
 def read_permission(ctx: Context, hooks: Hooks, now: int, reader: Reader) -> Permission:
     """Read what keeps a handle from firing timers."""
     recorded, outbox_checks, holding_all, is_unconfirmed = storage.read_together(
-        reader, _read_hooks, outbox.required_checks, partial(find_timer_holding_all, now), is_restore_unconfirmed
+        reader,
+        outbox.recorded_hooks,
+        outbox.required_checks,
+        partial(find_timer_holding_all, now),
+        is_restore_unconfirmed,
     )
     required = {"validate"} if recorded.has_validate else set()
     if ctx.drains_outbox:
@@ -105,7 +108,7 @@ def record_hooks(ctx: Context, hooks: Hooks) -> Steps[None]:
         return
 
     def add_own(reader: Reader, _: object = None) -> Write:
-        recorded = _read_hooks(reader)
+        recorded = outbox.recorded_hooks(reader)
         combined = _with_hooks(recorded, hooks)
         return Write() if combined == recorded else _storing(combined)
 
@@ -115,10 +118,6 @@ def record_hooks(ctx: Context, hooks: Hooks) -> Steps[None]:
         if addition.rows:
             yield Decision(add_own)
         hooks.recorded_for_timers = restored_at
-
-
-def _read_hooks(reader: Reader) -> TimerHooksRow:
-    return storage.read_value(reader, TIMER_HOOKS, TimerHooksRow) or TimerHooksRow()
 
 
 def _with_hooks(recorded: TimerHooksRow, hooks: Hooks) -> TimerHooksRow:

@@ -172,6 +172,20 @@ def test_write_without_validate_waits_until_the_checks_are_replaced(enqueue, ope
     assert enqueue.stored() == ["placed", "direct"]
 
 
+@each_write
+def test_write_without_the_reducer_leaves_an_entry_for_the_service_to_check(enqueue, open_journal, write):
+    service, script = open_journal(OLD, state=ORDERS), open_journal(OLD)
+    service.recover("orders", intents=lambda _: [])
+    enqueue("order-1", too_early=Noted(), placed=Placed())
+
+    with pytest.raises(JournalBusyError, match=r"reducer.*call drain\(\) in a process that has them"):
+        write(script)
+    service.drain()
+    write(script)
+
+    assert enqueue.stored() == ["placed", "direct"]
+
+
 def test_discarding_an_unknown_type_unblocks_its_stream(enqueue, open_journal, empty_postgres_journal):
     old = open_journal(OLD)
     enqueue("order-1", withdrawn=Withdrawn(), noted=Noted())
