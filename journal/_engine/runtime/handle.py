@@ -89,6 +89,7 @@ class Handle:
             now=now,
             monotonic=time.monotonic,
             random=random.random,
+            new_lock=threading.RLock,
             wait_timeout=wait_timeout,
             wait=self.watcher.wait,
             redact=redact,

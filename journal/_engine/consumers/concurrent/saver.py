@@ -98,7 +98,7 @@ class Saver:
 
     def has_changes(self) -> bool:
         """Return whether `save` would write anything."""
-        if self._has_progressed() or self._scheduler.has_changed_waits:
+        if self._has_progressed() or self._scheduler.has_changed_lanes:
             return True
         return bool(self._scheduler.changed_failures or self._resolutions or self._leftovers)
 
@@ -179,7 +179,8 @@ class Saver:
 
     def _waiting_counts(self, summary: Summary) -> WaitingCounts:
         fields = asdict(summary)
-        fields["open_circuits"] = tuple(CircuitRow(**asdict(circuit)) for circuit in summary.open_circuits)
+        for name in ("open_circuits", "slow_providers"):
+            fields[name] = tuple(CircuitRow(**asdict(provider)) for provider in fields[name])
         return WaitingCounts(**fields, first_stuck=self._attempts.first_stuck())
 
     def _changed_rows(self) -> Steps[deferred.Rows]:

@@ -58,6 +58,7 @@ class ConsumerCommand:
         consumer: str,
         fence: bytes,
         on_missing_event: Callable[[int, storage.Reader], None],
+        require_common_slot: Callable[[], None],
         handled_keys: tuple[bytes, ...],
     ) -> None:
         self._name = check_name(item.name, "the name of an Execute", OP_ID_BYTES_MAX)
@@ -79,6 +80,7 @@ class ConsumerCommand:
         self._consumer = consumer
         self._fence = fence
         self._on_missing_event = on_missing_event
+        self._require_common_slot = require_common_slot
         self.handled_keys = handled_keys
         self._event_key = tables.identity_key(event.stream, event.epoch, event.op_id)
 
@@ -112,6 +114,7 @@ class ConsumerCommand:
         status = self._status or (yield from self.read_status())
         while not isinstance(status, EffectEnding):
             check_halted(self._event.position)
+            self._require_common_slot()
             try:
                 ending = yield from self._run()
             except execution.GuardError as error:
