@@ -23,6 +23,7 @@ from journal._engine.effects import ledger
 from journal._engine.log.cursors import READ_MODEL_KINDS, read_cursors
 from journal._engine.log.hooks import Hooks
 from journal._engine.log.metadata import IMPORTED, decode_metadata
+from journal._engine.log.outbox_order import read_waiting
 from journal._engine.log.reading import records_at
 from journal._engine.log.snapshots import prefix_of
 from journal._engine.log.streams import Epoch, read_epochs
@@ -86,6 +87,7 @@ class KeepReasons:
         self.is_unconfirmed = restore is not None and not restore.confirmed_at
         hold_rows = store.scan_all(reader, HOLDS + b"s") if restore else ()
         self.held_streams = {store.decode_row(row, records.HoldRow).name for row in hold_rows}
+        self._enqueued = {(entry.stream, entry.op_id) for _, entry in read_waiting(reader)}
         self._dismissed = {
             (saved.name, position): last.key
             for saved in self._cursors
@@ -148,6 +150,8 @@ class KeepReasons:
             yield Reason("the restore is not confirmed; see `journal status`")
         if stream in self.held_streams:
             yield Reason("their stream is held after a restore; see `journal status`")
+        if (stream, event.record.op_id) in self._enqueued:
+            yield Reason("a repeat waits in the outbox; run a consumer, or call drain() in your service")
         if epoch.is_readable(event.position):
             cursors = dependents.cursors_of(self._cursors, stream)
             if not cursors:

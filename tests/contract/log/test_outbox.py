@@ -1,6 +1,7 @@
 """Draining, on a local journal that holds entries as a backup of a PostgreSQL journal does."""
 
 import json
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +14,7 @@ from journal._base.format.records import OutboxRow
 from journal._base.format.tables import OUTBOX
 from journal._base.storage import Pending, Row, Write
 from journal._engine.log import outbox, outbox_entries
+from journal.testing import ManualClock
 from tests.support.cli import json_logger, run
 
 SUM = journal.Reducer(initial=lambda: 0, apply=lambda total, number: total + number, type=int)
@@ -81,6 +83,48 @@ def test_append_to_a_local_copy_goes_after_its_entries(tmp_path: Path) -> None:
     with open_with_entries(tmp_path, ("placed", 1)) as j:
         j.append("s", 2, op_id="cancelled")
         assert [event.op_id for event in j.read("s")] == ["placed", "cancelled"]
+
+
+def charge(j: journal.Journal) -> list[str]:
+    """Run the effects of the new events, and return the IDs of those events."""
+    charged: list[str] = []
+
+    def intents(event: journal.Committed) -> list[journal.Intent]:
+        return [journal.Intent(event.effect_key("charge"), lambda: charged.append(event.op_id))]
+
+    j.recover("charges", intents=intents, start="beginning")
+    return charged
+
+
+@pytest.mark.parametrize("removal", ["reset", "compact", "forget_events"])
+def test_repeat_that_was_enqueued_before_its_event_is_removed_has_no_effect(tmp_path: Path, removal: str) -> None:
+    clock = ManualClock()
+    with journal.open(tmp_path, create=True, clock=clock) as j:
+        j.append("s", 1, op_id="placed")
+        assert charge(j) == ["placed"]
+    clock.advance(timedelta(days=2))
+
+    with open_with_entries(tmp_path, ("placed", 1), clock=clock) as j:
+        if removal == "reset":
+            assert j.store.reset("s") == 2
+        elif removal == "compact":
+            assert j.store.compact("s", through=1) == 1
+        else:
+            (reason,) = j.store.forget_events("s", older_than=timedelta(days=1)).kept
+            assert "waits in the outbox" in reason
+
+        assert charge(j) == []
+        assert j.store.forget_events("s", older_than=timedelta(days=1)).events == 1
+
+
+def test_reset_waits_until_a_cursor_has_read_the_enqueued_event(tmp_path: Path) -> None:
+    with journal.open(tmp_path, create=True) as j:
+        assert charge(j) == []
+    with open_with_entries(tmp_path, ("placed", 1)) as j:
+        with pytest.raises(journal.errors.InvalidCompactionError, match="charges"):
+            j.store.reset("s")
+        assert charge(j) == ["placed"]
+        assert j.store.reset("s") == 2
 
 
 def test_erasure_raises_while_an_entry_of_its_stream_waits(tmp_path: Path) -> None:

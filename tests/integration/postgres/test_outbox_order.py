@@ -262,3 +262,18 @@ def test_new_consumer_appends_what_an_old_one_has_deferred(enqueue, open_journal
         wait_until(lambda: not new.admin.outbox())
 
     assert enqueue.stored() == ["withdrawn", "noted"]
+
+
+def test_reset_waits_for_a_process_that_knows_the_enqueued_type(postgres_url: str, postgres_server: str) -> None:
+    with journal.open(postgres_url, create=True, events=OLD) as old, journal.open(postgres_url, events=NEW) as new:
+        old.append("order", Placed(), op_id="placed")
+        with closing(connect(postgres_server)) as connection:
+            new.enqueue(connection, "order", Withdrawn(), op_id="withdrawn")
+            connection.commit()
+
+        with pytest.raises(JournalBusyError, match="before this reset"):
+            old.store.reset("order")
+        assert new.store.reset("order") == 2
+
+        assert new.drain() == 0
+        assert list(new.read("order")) == []
