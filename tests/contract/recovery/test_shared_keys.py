@@ -41,9 +41,9 @@ def conflict_of(settled: Settled) -> str:
     return settled.stopped.error.reason
 
 
-@pytest.mark.parametrize("sellers", [["ann", "bob"], ["ann", "ann"]], ids=["two sellers", "equal lines"])
+@pytest.mark.parametrize("sellers", [["ann", "bob", "eve"], ["ann"] * 3], ids=["three sellers", "equal lines"])
 @pytest.mark.parametrize("container, paid_before", [(list, []), (iter, ["ann"])])
-def test_loop_with_one_key_raises_until_the_second_key_changes(
+def test_loop_with_one_key_raises_until_the_keys_after_the_first_change(
     j: Journal, container: Any, paid_before: list[str], sellers: list[str]
 ) -> None:
     paid: list[str] = []
@@ -54,10 +54,10 @@ def test_loop_with_one_key_raises_until_the_second_key_changes(
             for name, seller in zip(names, sellers, strict=True)
         )
 
-    with pytest.raises(ValueError, match="change only the second key"):
-        j.recover("payouts", intents=partial(payouts, ["payout", "payout"]))
+    with pytest.raises(ValueError, match="in a loop every key after the first"):
+        j.recover("payouts", intents=partial(payouts, ["payout"] * 3))
     assert paid == paid_before
-    assert j.recover("payouts", intents=partial(payouts, ["payout", "payout 2"])).stopped is None
+    assert j.recover("payouts", intents=partial(payouts, ["payout", "payout 2", "payout 3"])).stopped is None
     assert paid == sellers
 
 
