@@ -155,6 +155,19 @@ def test_event_whose_numbers_are_kept_has_its_effects(
     assert findings(j) == kinds
 
 
+def test_computed_field_is_not_stored(open_journal: Open) -> None:
+    class Sold(pydantic.BaseModel):
+        net: int
+
+        @pydantic.computed_field
+        def gross(self) -> int:
+            return self.net + 19
+
+    store(open_journal, Sold(net=100), events=Sold)
+
+    assert [event.data for event in open_journal().read()] == [{"net": 100}]
+
+
 def test_imported_event_with_a_replaced_number_blocks_nothing(open_journal: Open) -> None:
     with open_journal() as j:
         j.store.import_events(
