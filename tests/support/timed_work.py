@@ -12,6 +12,7 @@ PERIODS = (
     "journal._engine.consumers.events.read_ahead.FRESH_SECONDS",
     "journal._engine.log.pacing.FRESH_SECONDS",
     "recovery.scheduling.scheduler.SLOW_SECONDS",
+    "recovery.scheduling.slots.EXTRA_AFTER_SECONDS",
 )
 """The library does extra work when one of these has passed, which happens more often on a slow machine."""
 

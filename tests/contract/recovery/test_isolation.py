@@ -381,7 +381,7 @@ def test_restart_behind_many_failures_sends_only_a_few(payroll: Payroll, monkeyp
         wait_until(lambda: len(payroll.failures()) >= 3)
         payroll.catch_up()
 
-    assert payroll.calls == ["card0 1", "card1 1", "card2 1"]
+    assert payroll.calls == ["card0 1", "card9 1", "card1 1"]  # Every second retry is the newest event's.
 
 
 def test_only_the_oldest_stuck_event_repeats_its_log_line(payroll: Payroll) -> None:

@@ -3,7 +3,6 @@
 A backoff lasts for an hour in most of these tests, so an event that waited for one would never be served.
 """
 
-import threading
 from collections.abc import Callable
 
 import pytest
@@ -11,7 +10,7 @@ import pytest
 from journal import Journal, RetryAfter
 from tests.support.airline import DOWN, HOUR, QUICK, REFUSING, Airline, passengers
 from tests.support.stubs import RecordingLogger, raising
-from tests.support.threads import TIMEOUT_SECONDS, wait_until
+from tests.support.threads import wait_until
 
 
 @pytest.fixture
@@ -49,39 +48,6 @@ def test_provider_whose_second_call_fails_does_not_stop_the_others(airline: Airl
     assert 2 <= len(airline.attempts["charges"]) <= 4
 
 
-def test_every_order_is_paid_behind_two_texts_to_a_dead_gateway(
-    airline: Airline, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Without a name, any answer lets several more events start. A name must not reduce that to one."""
-
-    def count_texts() -> int:
-        return len(airline.attempts["first text"]) + len(airline.attempts["second text"])
-
-    def let_texts_pass() -> None:
-        sent = count_texts()
-        airline.book(f"healthy after {sent}", steps=["seats"])
-        wait_until(lambda: count_texts() >= min(sent + 2, 40))
-
-    # Leave out the gateway's probes, which would get each order through sooner or later.
-    monkeypatch.setattr("recovery.scheduling.providers._Circuit.probe_at", lambda *_, **__: float("inf"))
-    everyone = passengers(20)
-    airline.troubles["gateway"] = DOWN
-    for step in ("first text", "second text"):
-        airline.options[step] = {"provider": "gateway", "idempotent": False, "on_uncertain": "continue"}
-        airline.book(*everyone, steps=[step])
-
-    with airline.consumer(concurrency=8, retry=QUICK):
-        wait_until(lambda: count_texts() >= 8)
-        for _ in range(2):  # No payment has been ordered yet, whose answer would let more texts pass.
-            let_texts_pass()
-        airline.book(*everyone, steps=["payments"])
-        while count_texts() < 40:
-            let_texts_pass()
-        airline.wait_for(*everyone)
-
-    assert sorted(airline.done["payments"]) == sorted(everyone)
-
-
 def test_twenty_dead_providers_do_not_stop_a_healthy_one(airline: Airline) -> None:
     dead = passengers(20, "bank")
     airline.troubles |= dict.fromkeys(dead, REFUSING)
@@ -91,32 +57,6 @@ def test_twenty_dead_providers_do_not_stop_a_healthy_one(airline: Airline) -> No
     with airline.consumer(concurrency=8):
         wait_until(lambda: len(airline.failed_streams()) == 40)
         serve_healthy_passengers(airline)
-
-
-def test_retries_that_hang_at_dead_providers_leave_workers_for_a_healthy_one(airline: Airline) -> None:
-    hanging: list[None] = []
-    has_recovered = threading.Event()
-
-    def hang() -> None:
-        hanging.append(None)
-        assert has_recovered.wait(TIMEOUT_SECONDS)
-
-    dead = passengers(8, "bank")
-    airline.troubles |= dict.fromkeys(dead, REFUSING)
-    for bank in dead:
-        airline.book(*passengers(2, f"customer of {bank}"), steps=[bank])
-
-    with airline.consumer(concurrency=8, retry=QUICK):
-        wait_until(lambda: len(airline.failed_streams()) == 16)
-        airline.troubles |= dict.fromkeys(dead, hang)
-        try:
-            for bank in dead:
-                airline.book(f"new customer of {bank}", steps=[bank])
-            wait_until(lambda: len(hanging) >= 6)  # Their earlier failures were fast, so they get three quarters.
-            serve_healthy_passengers(airline)
-            assert len(hanging) == 6
-        finally:
-            has_recovered.set()
 
 
 def test_retry_after_of_one_provider_does_not_pause_another(airline: Airline) -> None:

@@ -7,7 +7,7 @@ from tests.support.threads import wait_until
 
 
 def test_resend_goes_before_the_backlog_of_an_outage(payroll: Payroll, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("recovery.scheduling.scheduler._TAKES_NEWEST", [False])
+    monkeypatch.setattr("recovery.scheduling.scheduler.TAKES_NEWEST", [False])
     monkeypatch.setattr("recovery.scheduling.breaker.Breaker.probe_at", lambda _: float("inf"))
     backlog = [f"firm-{number} 1" for number in range(8)]
     payroll.freeze(*backlog)

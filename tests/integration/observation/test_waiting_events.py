@@ -92,7 +92,7 @@ def location(new_journal_location: Any) -> Any:
 @pytest.fixture
 def cloud(location: Any, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cloud]:
     # A probe would turn an event that waits for the bank into a failed one while the test looks at it.
-    monkeypatch.setattr("recovery.scheduling.providers._Circuit.probe_at", lambda *_, **__: float("inf"))
+    monkeypatch.setattr("recovery.scheduling.breaker.Breaker.probe_at", lambda _: float("inf"))
     clock = ManualClock()
     with journal.open(location, create=True, clock=clock, logger=RecordingLogger()) as j:
         yield Cloud(j, clock)

@@ -54,7 +54,7 @@ def test_retry_that_passes_a_failed_one_is_out_of_order(tmp_path: Path, processe
 
 
 def serve_with_a_higher_limit(location: str, clock: Clock) -> None:
-    pytest.MonkeyPatch().setattr("recovery.scheduling.scheduler.DOUBTS_PER_WORKER", 3)
+    pytest.MonkeyPatch().setattr("recovery.scheduling.bulkhead.DOUBTS_PER_WORKER", 3)
     serve(location, clock)
 
 
