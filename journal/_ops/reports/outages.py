@@ -33,7 +33,10 @@ _WAIT_ADVICE: Final = (
     "There is nothing to do here about the outage. Fix the provider or wait for it, and the consumer will catch up by "
     "itself."
 )
-_OTHERS_CARRY_ON: Final = "Meanwhile, the other providers carry on."
+_SLOW_ADVICE: Final = (
+    "Each provider gets at most as many calls at once as the consumer's concurrency. If the queue for a slow one keeps "
+    "growing, speed up its calls or raise concurrency."
+)
 _FIX_ADVICE: Final = (
     "Not all of these failures come from a provider, so waiting won't end them. Fix the cause of each error."
 )
@@ -71,17 +74,24 @@ class Outages:
         """Return the status with its outages."""
         circuits = self._saved.open_circuits if self._status.open_circuits else ()
         named = [self._of_circuit(circuit) for circuit in circuits]
-        named += self._partial_outages({circuit.provider for circuit in circuits})
+        queues = self._saved.slow_providers if self._status.is_running else ()
+        named += [self._of_circuit(queue) for queue in queues if self._keeps_failing(queue.provider)]
+        named += self._partial_outages({outage.provider for outage in named})
+        slow = [queue for queue in queues if not self._keeps_failing(queue.provider)]
+        named += [Outage(queue.provider, queue.waiting, failed=0, uncertain=0, is_slow=True) for queue in slow]
         total = max(len(named), self._saved.open_circuits_total if circuits else 0)
         listed = named[:_LISTED_MAX]
         return replace(self._status, outages=(*self._own_outage(), *listed), unlisted_outages=total - len(listed))
 
     def advise(self, outages: tuple[Outage, ...]) -> list[str]:
         """Return the paragraphs that say what to do about a running consumer's outages."""
-        if not outages:
-            return []
+        failing = tuple(outage for outage in outages if not outage.is_slow)
+        paragraphs = self._advise_on_failures(failing) if failing else []
+        return paragraphs if failing == outages else [*paragraphs, _SLOW_ADVICE]
+
+    def _advise_on_failures(self, outages: tuple[Outage, ...]) -> list[str]:
         own = outages[0] if outages[0].provider is None else None
-        positions = {position for outage in outages for position in self._failed_in(outage)}
+        positions = {position for outage in outages for position in self._by_provider[outage.provider]}
         uncertain = {position for position in positions if self._needs_resolution(position)}
         paragraphs = []
         if uncertain:
@@ -89,11 +99,11 @@ class Outages:
         if not all(_is_provider_failure(self._rows[position]) for position in positions - uncertain):
             paragraphs.append(_FIX_ADVICE)
         if not paragraphs:
-            paragraphs.append(_WAIT_ADVICE if own else f"{_WAIT_ADVICE} {_OTHERS_CARRY_ON}")
+            paragraphs.append(_WAIT_ADVICE)
         open_providers = {circuit.provider for circuit in self._status.open_circuits}
         if any(outage.provider not in (None, *open_providers) for outage in outages):
             paragraphs.append(_MAY_BE_EVENTS)
-        if own and own.is_at_limit and self._by_provider[None]:
+        if own and own.is_at_limit:
             paragraphs.append(_AVOID_LIMIT_ADVICE)
         return paragraphs
 
@@ -115,10 +125,12 @@ class Outages:
             is_at_limit=circuit.is_at_limit,
         )
 
-    def _partial_outages(self, open_providers: set[str]) -> Iterator[Outage]:
+    def _keeps_failing(self, provider: str) -> bool:
+        return sum(_is_retried(self._rows[position]) for position in self._by_provider[provider]) >= _FAILURES_MIN
+
+    def _partial_outages(self, listed: set[str | None]) -> Iterator[Outage]:
         for provider, positions in self._by_provider.items():
-            retried = sum(_is_retried(self._rows[position]) for position in positions)
-            if provider is not None and provider not in open_providers and retried >= _FAILURES_MIN:
+            if provider is not None and provider not in listed and self._keeps_failing(provider):
                 count = len(positions)
                 yield Outage(provider, count, count, self._count_uncertain(positions), is_lower_bound=self._is_cut)
 
@@ -126,13 +138,9 @@ class Outages:
         is_at_limit = self._status.is_at_limit and self._saved.is_at_limit
         if is_at_limit or self._status.is_probing:
             count = len(self._by_provider[None])
-            uncertain = self._count_uncertain(self._rows if is_at_limit else self._by_provider[None])
+            uncertain = self._count_uncertain(self._by_provider[None])
             # Nothing says how many streams have events that the consumer hasn't tried.
             yield Outage(None, count, count, uncertain, is_at_limit, is_lower_bound=True)
-
-    def _failed_in(self, outage: Outage) -> Iterable[int]:
-        """Return an outage's failed events. Those of every provider count toward the consumer's own limit."""
-        return self._rows if outage.provider is None and outage.is_at_limit else self._by_provider[outage.provider]
 
     def _needs_resolution(self, position: int) -> bool:
         return position in self._to_resolve or self._rows[position].failure.reason == NEEDS_OUTCOME
@@ -148,7 +156,7 @@ class Outages:
         return f"{opening} Each blocks its stream until you resolve it."
 
     def _is_filled_by_uncertain(self, outage: Outage) -> bool:
-        doubts = sum(self._rows[position].is_in_doubt for position in self._failed_in(outage))
+        doubts = sum(self._rows[position].is_in_doubt for position in self._by_provider[outage.provider])
         return outage.is_at_limit and outage.uncertain >= max(doubts, 1)
 
 
@@ -169,6 +177,8 @@ def describe_outage(outage: Outage) -> str:
         return "The circuit breaker is open: after many failures in a row, new events are tried one at a time"
     streams = f"{'At least ' if outage.is_lower_bound else ''}{format_count(outage.groups, 'stream')}"
     cause = "is at its in-doubt limit" if outage.is_at_limit else "keeps failing"
+    if outage.is_slow:
+        cause = "is slow or has a backlog"
     return f"{streams} {'waits' if outage.groups == 1 else 'wait'} for provider {outage.provider!r}, which {cause}"
 
 
@@ -188,7 +198,7 @@ def named_outages(status: CursorStatus) -> list[Outage]:
 
 def describe_blocked(status: CursorStatus) -> str | None:
     """Count what waits after a failure, or return `None` if nothing does. A provider's total isn't counted twice."""
-    if named := named_outages(status):
+    if named := [outage for outage in named_outages(status) if not outage.is_slow]:
         others = status.blocked_groups - sum(outage.failed for outage in named)
         is_known = not status.unlisted_outages and not any(outage.is_lower_bound for outage in named)
         return format_count(others, "other stream") if is_known and others > 0 else None
@@ -204,7 +214,7 @@ def is_in_outage(status: CursorStatus) -> bool:
     The next stream would take that event's place in the report. An operator who kept following the advice would drop
     the work of one customer after another, including their undos, although all of it would have run by itself.
     """
-    return status.is_running and bool(status.outages)
+    return status.is_running and any(not outage.is_slow for outage in status.outages)
 
 
 def is_explained_by_outage(status: CursorStatus) -> bool:
@@ -230,4 +240,4 @@ def outage_of_effect(reader: storage.Reader, cursors: list[CursorStatus], key: S
 
 
 def _outage_at(status: CursorStatus, provider: str | None) -> Outage | None:
-    return next((outage for outage in status.outages if outage.provider == provider), None)
+    return next((outage for outage in status.outages if outage.provider == provider and not outage.is_slow), None)

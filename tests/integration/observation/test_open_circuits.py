@@ -78,7 +78,7 @@ def leave_only_ann_waiting(airline: Airline) -> None:
 
 def test_status_names_the_provider_and_does_not_claim_that_every_stream_waits(airline: Airline, location: Any) -> None:
     with at_the_limit(airline):
-        assert "the other providers carry on" in str(airline.status().advice)
+        assert "the consumer will catch up by itself" in str(airline.status().advice)
     airline.j.close()  # This process can have a journal open only once.
 
     output = " ".join(run("status", location).stdout.split())

@@ -1,9 +1,12 @@
 """The account of an outage, and the commands that `journal status` offers during one."""
 
 import contextlib
+import html
 import re
+import threading
 from collections.abc import Iterator
 from datetime import timedelta
+from functools import partial
 from typing import Any
 from unittest import mock
 
@@ -21,7 +24,7 @@ from tests.support.cli import run
 from tests.support.races import Races
 from tests.support.shell import paste
 from tests.support.stubs import RecordingLogger, raising
-from tests.support.threads import wait_until
+from tests.support.threads import wait_for, wait_until
 
 STUCK_AT_ONCE = Retry(initial=HOUR, stuck_after=1)
 
@@ -226,3 +229,51 @@ def test_effect_that_is_continued_during_a_status_needs_no_operator(airline: Air
         races.before(details, "cursor_statuses", retry)
 
         assert not airline.j.admin.status().needs_operator
+
+
+@contextlib.contextmanager
+def slow_payments(airline: Airline, **options: Any) -> Iterator[None]:
+    """Let two payments take the provider's slots, and three more wait for them."""
+    has_answered = threading.Event()
+    airline.troubles["payments"] = partial(wait_for, has_answered)
+    airline.book(*passengers(5), steps=["payments"])
+    with airline.consumer(**options):
+        try:
+            wait_until(lambda: Outage("payments", 3, failed=0, uncertain=0, is_slow=True) in airline.status().outages)
+            yield
+        finally:
+            has_answered.set()
+        airline.wait_for(*passengers(5))
+
+
+def test_provider_that_is_only_slow_is_named_without_an_alarm(airline: Airline) -> None:
+    sentence = "3 streams wait for provider 'payments', which is slow or has a backlog."
+
+    with slow_payments(airline):
+        assert prose(airline).startswith(f"No action required. 'trips': {sentence}")
+        assert "speed up its calls or raise concurrency" in prose(airline)
+        assert commands_in(status(airline)) == []
+        assert metric(airline, "journal_provider_waiting_groups") == {"payments": 3}
+        with mounted(airline.j) as client:
+            assert sentence in html.unescape(client.get("consumer?name=trips").text)
+
+    assert airline.status().outages == ()
+
+
+def test_slow_provider_does_not_hide_the_remedies_for_another_failure(airline: Airline) -> None:
+    airline.troubles["seats"] = REFUSING
+    airline.book("ann", steps=["seats"])
+
+    with slow_payments(airline, retry=STUCK_AT_ONCE):
+        assert "connection refused" in prose(airline).partition("Consumer")[0]
+        assert any(command.startswith("journal park") for command in commands_in(status(airline)))
+
+
+def test_retry_lets_an_event_that_waits_for_a_slow_provider_give_up(airline: Airline) -> None:
+    with slow_payments(airline):
+        waiting = min(set(passengers(5)) - set(airline.attempts["payments"]))
+        airline.withdrawn_elsewhere.add(waiting)
+
+        assert airline.j.admin.retry_consumer("trips", position=airline.positions[waiting], **BY)
+
+        airline.wait_for(waiting)

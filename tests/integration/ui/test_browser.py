@@ -487,7 +487,7 @@ def test_page_of_an_outage_names_the_provider_until_it_is_back(page: Page, tmp_p
             page.get_by_role("link", name="trips").first.click()
             heading = page.locator("#heading")
             expect(heading).to_contain_text("7 streams wait for provider 'payments', which is at its in-doubt limit")
-            expect(heading).to_contain_text("the other providers carry on")
+            expect(heading).to_contain_text("the consumer will catch up by itself")
 
             del airline.troubles["payments"]
             page.get_by_label("Retry all 4 streams").check()
