@@ -28,47 +28,43 @@ class Backoff(msgspec.Struct, frozen=True):
 
 
 class Backoffs:
-    """Says when each backoff is due. An event keeps its backoff until its next turn has ended."""
+    """Says when each backoff is due. An event keeps its backoff until its next turn has ended.
+
+    Only this class changes its attributes.
+
+    Attributes:
+        by_position: The backoff of each event that has one.
+        pending: The events that are backing off, which means that `take_due` hasn't reported them yet.
+        polls: How many of the backoffs are polls.
+    """
 
     def __init__(self) -> None:
-        self._backoffs: dict[int, Backoff] = {}
-        self._pending: set[int] = set()
-        self._ends: list[tuple[float, int]] = []  # a heap, which may have stale entries
+        self.by_position: dict[int, Backoff] = {}
+        self.pending: set[int] = set()
+        self.polls = 0
+        self._dues: list[tuple[float, int]] = []  # a heap, which may have stale entries
 
-    def __len__(self) -> int:
-        return len(self._backoffs)
-
-    def __iter__(self) -> Iterator[int]:
-        return iter(self._backoffs)
-
-    def get(self, position: int) -> Backoff | None:
-        """Return an event's backoff, if it has one."""
-        return self._backoffs.get(position)
-
-    def put(self, position: int, backoff: Backoff) -> None:
-        """Start or replace an event's backoff."""
-        self._backoffs[position] = backoff
-        self._pending.add(position)
-        if backoff.due < math.inf:
-            heappush(self._ends, (backoff.due, position))
-
-    def remove(self, position: int) -> None:
-        """Forget an event's backoff, if it has one."""
-        self._backoffs.pop(position, None)
-        self._pending.discard(position)
-
-    def is_pending(self, position: int) -> bool:
-        """Return whether an event has a backoff that `take_due` hasn't reported yet."""
-        return position in self._pending
+    def replace(self, position: int, backoff: Backoff | None) -> Backoff | None:
+        """Start, replace or remove an event's backoff, and return the previous one."""
+        if previous := self.by_position.pop(position, None):
+            self.pending.discard(position)
+            self.polls -= previous.is_poll
+        if backoff is not None:
+            self.by_position[position] = backoff
+            self.pending.add(position)
+            self.polls += backoff.is_poll
+            if backoff.due < math.inf:
+                heappush(self._dues, (backoff.due, position))
+        return previous
 
     def take_due(self, now: float) -> Iterator[int]:
         """Yield the events that have become due since the last call."""
-        while self._ends and self._ends[0][0] <= now:
-            _, position = heappop(self._ends)
-            if position in self._pending and self._backoffs[position].due <= now:
-                self._pending.remove(position)
+        while self._dues and self._dues[0][0] <= now:
+            _, position = heappop(self._dues)
+            if position in self.pending and self.by_position[position].due <= now:
+                self.pending.remove(position)
                 yield position
 
     def next_due(self) -> float:
         """Return when to call `take_due` again."""
-        return self._ends[0][0] if self._pending and self._ends else math.inf
+        return self._dues[0][0] if self.pending and self._dues else math.inf

@@ -20,22 +20,19 @@ class Deferrals:
 
     Attributes:
         positions: The deferred events. Only this class changes it.
-        changed: The events that were deferred or removed since `mark_saved`.
+        groups: The deferred groups, likewise.
+        changed: The events that were deferred or removed, until the caller empties it.
     """
 
     def __init__(self, window: Window[Any]) -> None:
         self.positions = Positions()
         self.changed: set[int] = set()
         self._window = window
-        self._groups: set[OrderingGroup] = set()
-
-    def has_group(self, group: OrderingGroup) -> bool:
-        """Return whether a group is deferred."""
-        return group in self._groups
+        self.groups: set[OrderingGroup] = set()
 
     def add_group(self, group: OrderingGroup) -> None:
         """Defer all events of a group."""
-        self._groups.add(group)
+        self.groups.add(group)
         for position in group.positions:
             self.add(position)
 
@@ -54,8 +51,4 @@ class Deferrals:
 
     def remove_group(self, group: OrderingGroup) -> None:
         """Forget a group that is empty."""
-        self._groups.discard(group)
-
-    def mark_saved(self) -> None:
-        """Empty `changed`."""
-        self.changed = set()
+        self.groups.discard(group)

@@ -17,26 +17,26 @@ from recovery.scheduling.positions import Positions
 class Unkeyed:
     """Decides when to call `intents` again for each unkeyed event.
 
-    `delay` returns the pause before a sweep, given its number. `is_first` is `Scheduler.is_first`.
+    `pause` returns the seconds before a sweep, given its number. `is_first` is `Scheduler.is_first`.
 
     Attributes:
         positions: The unkeyed events. Only this class changes it.
         sweep_at: When the current or the next sweep starts.
     """
 
-    def __init__(self, delay: Callable[[int], float], is_first: Callable[[int], bool]) -> None:
+    def __init__(self, pause: Callable[[int], float], is_first: Callable[[int], bool]) -> None:
         self.positions = Positions()
         self.sweep_at = math.inf
-        self._delay = delay
+        self._pause = pause
         self._is_first = is_first
         self._sweeps = 0
         self._swept_through = 0
 
     def add(self, position: int, now: float) -> None:
-        """Let an event wait until it is asked again."""
+        """Keep an event until it is asked again."""
         self.positions.add(position)
         if self.sweep_at == math.inf:
-            self.sweep_at = now + self._delay(1)
+            self.sweep_at = now + self._pause(1)
 
     def take(self, now: float) -> int | None:
         """Remove and return the event to ask now, if there is one."""
@@ -56,5 +56,5 @@ class Unkeyed:
             self.sweep_at = math.inf
         elif not self._swept_through:
             self._sweeps += 1
-            self.sweep_at = now + self._delay(self._sweeps + 1)
+            self.sweep_at = now + self._pause(self._sweeps + 1)
         return self._swept_through

@@ -3,14 +3,16 @@
 import math
 from collections import Counter, defaultdict
 from collections.abc import Hashable
+from contextlib import nullcontext
 
 import pytest
 from hypothesis import HealthCheck, settings, strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from recovery.retry import Retry
-from recovery.scheduling.retry_queue import Backoff
+from recovery.scheduling.backoffs import Backoff
 from recovery.scheduling.scheduler import SLOW_SECONDS, UNORDERED, Scheduler
+from recovery.scheduling.slots import EXTRA_AFTER_SECONDS
 from recovery.scheduling.turns import Turn
 
 HOUR = 3600
@@ -20,7 +22,9 @@ class Consumer:
     """Drives a scheduler whose pauses last 1, 2, 4 seconds and so on, and whose random probes choose the oldest."""
 
     def __init__(self, concurrency: int) -> None:
-        self.scheduler: Scheduler[str] = Scheduler(0, concurrency, lambda count: 2 ** (count - 1), lambda: 0.999)
+        self.scheduler: Scheduler[str] = Scheduler(
+            0, concurrency, lambda count: 2 ** (count - 1), lambda: 0.999, lock=nullcontext(), wake=lambda: None
+        )
         self.now = 1.0
         self.running: dict[int, Turn[str]] = {}
 
@@ -42,17 +46,16 @@ class Consumer:
 
     def fail(self, *positions: int, delay: float = HOUR, is_in_doubt: bool = False, retry_after: float = 0) -> None:
         for position in positions:
-            previous = self.scheduler.backoff(position)
-            backoff = Backoff(self.now + delay, previous.failures + 1 if previous else 1, is_in_doubt)
+            backoff = Backoff(self.now + delay, is_in_doubt)
             self.scheduler.fail(self.running.pop(position), backoff, self.now, retry_after)
 
     def mark_unkeyed(self, position: int) -> None:
         self.scheduler.mark_unkeyed(self.running.pop(position), self.now)
 
-    def restart_behind(self, *failures: int) -> None:
-        """Add an event that is due for each count of failures, in a group of its own."""
-        for count in failures:
-            self.scheduler.set_backoff(self.scheduler.last_added + 1, Backoff(0, count))
+    def restart_behind(self, failures: int, *, is_urgent: bool = False) -> None:
+        """Add failed events that are due, each in a group of its own."""
+        for _ in range(failures):
+            self.scheduler.set_backoff(self.scheduler.last_added + 1, Backoff(0, is_urgent=is_urgent))
             self.add(None)
 
     def sleep(self) -> float:
@@ -66,7 +69,7 @@ def test_nothing_is_due_after_the_last_failed_event_has_settled_early() -> None:
     consumer.add("a")
     consumer.start()
     consumer.fail(1)
-    consumer.scheduler.set_backoff(1, Backoff(consumer.now, 0))
+    consumer.scheduler.set_backoff(1, Backoff(consumer.now))
     assert consumer.start() == [1]
     consumer.settle(1)
 
@@ -207,19 +210,19 @@ def test_next_probe_follows_one_without_a_call_at_once_and_a_hanging_one_after_a
     assert consumer.start() == [4]
 
 
-def test_retries_leave_half_of_the_workers_and_alternate_between_fewest_failures_and_longest_wait() -> None:
+def test_retries_leave_half_of_the_workers_and_alternate_between_first_due_and_newest() -> None:
     consumer = Consumer(6)
-    consumer.restart_behind(5, 20, 9, 3, 1)
+    consumer.restart_behind(5)
 
-    assert consumer.start() == [1, 5, 2]  # The first is the oldest.
-    assert consumer.scheduler.next_due() == math.inf
+    assert consumer.start() == [1, 5, 2]
     consumer.settle(2, 5)
     assert consumer.start() == [4, 3]
 
 
 def test_retries_for_which_an_operator_waits_go_before_all_others() -> None:
     consumer = Consumer(6)
-    consumer.restart_behind(1, 1, 0, 0, 0)
+    consumer.restart_behind(2)
+    consumer.restart_behind(3, is_urgent=True)
 
     assert consumer.start() == [3, 4, 5]
 
@@ -252,7 +255,7 @@ def test_charge_is_retried_on_time_while_mails_keep_failing_and_texts_work() -> 
 
 def test_retries_of_many_dead_groups_stay_limited_while_new_events_succeed() -> None:
     consumer = Consumer(4)
-    consumer.restart_behind(*[8] * 200)
+    consumer.restart_behind(200)
     retries: Counter[int] = Counter()
 
     for step in range(250):
@@ -263,7 +266,7 @@ def test_retries_of_many_dead_groups_stay_limited_while_new_events_succeed() -> 
         consumer.fail(*dead)
         retries[second] += len(dead)
 
-    assert all(4 <= retries[second] <= 6 for second in range(5))
+    assert list(retries.values()) == [9, 5, 5, 5, 5]  # The breaker is reset once in each pause.
 
 
 def test_total_outage_stops_at_the_in_doubt_limit_and_keeps_its_retries_slow() -> None:
@@ -278,7 +281,7 @@ def test_total_outage_stops_at_the_in_doubt_limit_and_keeps_its_retries_slow() -
             consumer.fail(*started, delay=1, is_in_doubt=True)
 
     assert consumer.scheduler.summary().failed == 32
-    assert attempts[899] == 2  # One retry keeps the pace, and the oldest failure is exempt.
+    assert attempts[899] == 1
 
 
 def test_resend_gets_one_of_four_probes_despite_a_backlog_and_new_failures() -> None:
@@ -302,7 +305,7 @@ def test_resend_gets_one_of_four_probes_despite_a_backlog_and_new_failures() -> 
 def test_running_retry_counts_once_towards_the_in_doubt_limit() -> None:
     consumer = Consumer(2)
     for position, due in enumerate([0, HOUR, HOUR], 1):
-        consumer.scheduler.set_backoff(position, Backoff(due, 1, is_in_doubt=True))
+        consumer.scheduler.set_backoff(position, Backoff(due, is_in_doubt=True))
         consumer.add(position)
     assert consumer.start() == [1]
 
@@ -311,46 +314,46 @@ def test_running_retry_counts_once_towards_the_in_doubt_limit() -> None:
     consumer.settle(4)
 
     # The running retry is no longer in doubt, but could be again. Meanwhile, another event takes its place.
-    consumer.scheduler.set_backoff(1, Backoff(0, 1))
-    consumer.scheduler.set_backoff(5, Backoff(HOUR, 1, is_in_doubt=True))
+    consumer.scheduler.set_backoff(1, Backoff(0))
+    consumer.scheduler.set_backoff(5, Backoff(HOUR, is_in_doubt=True))
     consumer.add("in doubt", "healthy")
     assert consumer.start() == []
 
 
+def test_polls_that_are_due_alternate_with_new_events() -> None:
+    consumer = Consumer(4)
+    consumer.add(*range(4))
+    for position in consumer.start():
+        consumer.scheduler.poll(consumer.running.pop(position), Backoff(HOUR, is_poll=True), has_answer=False)
+    consumer.now = HOUR
+
+    consumer.add("ann", "bob", "cat")
+
+    assert consumer.start() == [5, 1, 6, 2]
+
+
 def test_retries_and_new_events_take_turns() -> None:
     consumer = Consumer(8)
-    consumer.restart_behind(1, 1, 1)
+    consumer.restart_behind(3)
     consumer.add("ann", "bob")
 
-    assert consumer.start() == [1, 4, 2, 5, 3]
+    assert consumer.start() == [1, 4, 3, 5, 2]
 
 
 def test_retries_that_keep_failing_start_a_second_apart_until_one_succeeds() -> None:
     consumer = Consumer(2)
-    consumer.restart_behind(*[1] * 10)
+    consumer.restart_behind(10)
 
     while started := consumer.start():
         consumer.fail(*started)
     assert consumer.sleep() == 1
-    assert consumer.start() == [4]
-    consumer.settle(4)
+    assert consumer.start() == [9]
+    consumer.settle(9)
 
-    assert consumer.start() == [5]
-
-
-def test_oldest_failure_ignores_the_pace_but_does_not_take_every_turn() -> None:
-    consumer = Consumer(2)
-    consumer.restart_behind(8, 1, 1, 1)
-
-    order = []
-    for _ in range(6):
-        order += consumer.start()
-        consumer.fail(order[-1], delay=0)
-
-    assert order == [1, 2, 1, 3, 1, 1]
+    assert len(consumer.start()) == 1
 
 
-def test_no_new_event_starts_at_the_bound_but_retries_do() -> None:
+def test_no_new_event_starts_at_the_limit_but_retries_do() -> None:
     consumer = Consumer(2)
     for _ in range(3):
         charge, mail = consumer.add(None), consumer.add(None)
@@ -364,14 +367,14 @@ def test_no_new_event_starts_at_the_bound_but_retries_do() -> None:
     assert (consumer.start(), consumer.scheduler.summary().is_at_limit) == ([], True)
     assert consumer.sleep() == HOUR
     consumer.settle(*consumer.start())
-    assert consumer.start() == [8, 3]
+    assert consumer.start() == [8, 7]
 
 
 def test_events_in_doubt_beyond_the_window_are_reached_after_a_restart(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("recovery.scheduling.window.EVENTS_PER_WORKER", 2)
     consumer = Consumer(2)
     for position in range(11, 15):
-        consumer.scheduler.set_backoff(position, Backoff(0, 1, is_in_doubt=True))
+        consumer.scheduler.set_backoff(position, Backoff(0, is_in_doubt=True))
 
     while consumer.scheduler.has_room() and consumer.scheduler.last_added < 14:
         consumer.add("ann" if consumer.scheduler.last_added < 10 else None)
@@ -379,10 +382,10 @@ def test_events_in_doubt_beyond_the_window_are_reached_after_a_restart(monkeypat
     assert consumer.start() == [11]
 
 
-def test_running_retry_counts_for_the_bound_although_its_event_is_not_in_doubt_yet() -> None:
+def test_running_retry_counts_for_the_limit_although_its_event_is_not_in_doubt_yet() -> None:
     consumer = Consumer(2)
     for position in (1, 2, 3):
-        consumer.scheduler.set_backoff(position, Backoff(HOUR, 1, is_in_doubt=True))
+        consumer.scheduler.set_backoff(position, Backoff(HOUR, is_in_doubt=True))
     consumer.add(None, None, None)
     consumer.restart_behind(1)
     consumer.add("ann")
@@ -390,10 +393,10 @@ def test_running_retry_counts_for_the_bound_although_its_event_is_not_in_doubt_y
     assert consumer.start() == [4]
 
 
-def test_groups_that_wait_at_the_bound_do_not_keep_later_events_from_being_saved() -> None:
+def test_groups_that_wait_at_the_limit_do_not_keep_later_events_from_being_saved() -> None:
     consumer = Consumer(2)
     for position in (1, 2, 3):
-        consumer.scheduler.set_backoff(position, Backoff(HOUR, 1, is_in_doubt=True))
+        consumer.scheduler.set_backoff(position, Backoff(HOUR, is_in_doubt=True))
     consumer.add(None, None, None, "ann", "bob")
 
     consumer.fail(*consumer.start(), is_in_doubt=True)
@@ -401,12 +404,12 @@ def test_groups_that_wait_at_the_bound_do_not_keep_later_events_from_being_saved
     assert consumer.scheduler.read_through == 5
 
 
-def test_only_a_resend_for_which_an_event_in_doubt_waits_starts_at_the_bound() -> None:
+def test_only_a_resend_for_which_an_event_in_doubt_waits_starts_at_the_limit() -> None:
     consumer = Consumer(2)
     consumer.scheduler.pass_over(2)
     consumer.scheduler.add_deferred(1, "eve")
     for position in range(3, 7):
-        consumer.scheduler.set_backoff(position, Backoff(HOUR, 1, is_in_doubt=True))
+        consumer.scheduler.set_backoff(position, Backoff(HOUR, is_in_doubt=True))
     consumer.add("ann", "bob", "cat", "dan")
 
     consumer.scheduler.add_deferred(2, "cat")
@@ -423,7 +426,7 @@ def test_retry_that_is_due_waits_for_an_earlier_resend_and_for_a_running_event_o
 
     scheduler.add_deferred(2, "ann")
     assert consumer.start() == [2]
-    scheduler.set_backoff(1, Backoff(0, 1))
+    scheduler.set_backoff(1, Backoff(0))
     scheduler.add_deferred(1, "ann")
     assert consumer.start() == []
 
@@ -458,16 +461,16 @@ def test_event_that_an_operator_has_acted_on_while_it_ran_gets_another_turn() ->
     assert consumer.start() == [1]
 
 
-def test_nothing_is_due_while_no_worker_is_free() -> None:
+def test_only_the_check_for_slow_calls_is_due_while_no_worker_is_free() -> None:
     consumer = Consumer(2)
     consumer.add("ann", "bob", "cat")
 
     consumer.start()
 
-    assert consumer.scheduler.next_due() == math.inf
+    assert consumer.sleep() == EXTRA_AFTER_SECONDS
 
 
-def test_isolated_event_runs_alone() -> None:
+def test_exclusive_event_runs_alone() -> None:
     consumer = Consumer(4)
     consumer.add("ann", "bob")
     consumer.start()
@@ -491,13 +494,13 @@ def test_failed_event_without_a_key_holds_the_later_groups_but_not_the_earlier_o
     assert consumer.start() == [2, 1]
     consumer.fail(2)
     assert not consumer.scheduler.has_room()
-    consumer.sleep()
+    consumer.now += HOUR
     assert consumer.start() == [2]
     consumer.scheduler.move(consumer.running.pop(2), "cat")
     assert consumer.start() == [3, 2]
 
 
-def test_postponed_event_loses_its_failure_and_is_saved_only_beside_deferred_events() -> None:
+def test_unkeyed_event_loses_its_failure_and_is_saved_only_beside_deferred_events() -> None:
     consumer = Consumer(4)
     consumer.add("ann", UNORDERED)
     consumer.start()
@@ -511,7 +514,7 @@ def test_postponed_event_loses_its_failure_and_is_saved_only_beside_deferred_eve
     assert consumer.scheduler.backoff(3) is None
 
 
-def test_postponed_events_are_asked_in_sweeps_and_as_soon_as_they_are_first() -> None:
+def test_unkeyed_events_are_asked_in_sweeps_and_as_soon_as_they_are_first() -> None:
     consumer = Consumer(4)
     consumer.add("ann", UNORDERED)
     consumer.start()
@@ -530,7 +533,7 @@ def test_postponed_events_are_asked_in_sweeps_and_as_soon_as_they_are_first() ->
         assert consumer.start() == []
     assert pauses == [1, 2, 4]
 
-    consumer.scheduler.set_backoff(1, Backoff(0, 0))
+    consumer.scheduler.set_backoff(1, Backoff(0))
     for position in (1, 2, 3):
         assert consumer.start() == [position]
         consumer.settle(position)
@@ -577,7 +580,7 @@ class AnyHistory(RuleBasedStateMachine):
         if failed := self.scheduler.failed_after(0):
             position = failed[choice % len(failed)]
             self.scheduler.mark_outdated(position)
-            self.scheduler.set_backoff(position, Backoff(self.consumer.now, 0, position in self.doubts))
+            self.scheduler.set_backoff(position, Backoff(self.consumer.now, position in self.doubts, is_urgent=True))
 
     @rule(seconds=st.sampled_from([0.5, 2, 100]))
     def wait(self, seconds: float) -> None:
@@ -665,8 +668,8 @@ class AnyHistory(RuleBasedStateMachine):
         """
         # These don't call a provider. If one were always running, it would rightly block all later events.
         self.ends_unordered_at_once = True
-        for position in self.scheduler.failed_after(0):  # A short history rarely reaches this many failures.
-            self.scheduler.set_backoff(position, Backoff(self.consumer.now, 5, position in self.doubts))
+        for position in self.scheduler.failed_after(0):
+            self.scheduler.set_backoff(position, Backoff(self.consumer.now, position in self.doubts))
         may_reach_limit = "doubt" in self.outage or len(self.doubts) >= self.concurrency
         waiting = {each for each in self.heads() if self.scheduler.backoff(each) or not may_reach_limit}
         endings: dict[int, str] = {}

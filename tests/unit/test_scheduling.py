@@ -44,9 +44,9 @@ def test_only_events_that_wait_for_their_turn_count_against_the_memory() -> None
         window.keep(position, f"order {position}", 2 * MEGABYTE)
 
     assert window.take(1) == "order 1"
-    assert window.has_enough_waiting()
+    assert window.has_enough_data()
     window.remove(2)
-    assert not window.has_enough_waiting()
+    assert not window.has_enough_data()
 
 
 def test_event_starts_once_the_previous_one_of_its_group_has_finished() -> None:

@@ -125,7 +125,7 @@ class Feed:
     def _has_room(self) -> bool:
         if self._error is not None or not self._scheduler.has_room():
             return False
-        return bool(self._page) or not self._scheduler.has_enough_waiting()
+        return bool(self._page) or not self._scheduler.has_enough_data()
 
     def _read_page(self) -> Steps[None]:
         if self._has_added_all:
