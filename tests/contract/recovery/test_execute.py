@@ -185,7 +185,7 @@ def test_equal_commands_with_one_name_raise_until_the_second_name_changes(shop: 
     def lines(*names: str) -> Callable[[Committed], Iterator[Execute]]:
         return lambda event: (Execute(note, "stock", "a", name=name) for name in names if event.data == "placed")
 
-    with pytest.raises(ValueError, match="change only the second name"):
+    with pytest.raises(ValueError, match="change only its repeats"):
         shop.j.recover("orders", intents=lines("note", "note"))
 
     assert shop.j.recover("orders", intents=lines("note", "note 2")).stopped is None

@@ -54,11 +54,24 @@ def test_loop_with_one_key_raises_until_the_keys_after_the_first_change(
             for name, seller in zip(names, sellers, strict=True)
         )
 
-    with pytest.raises(ValueError, match="in a loop every key after the first"):
+    with pytest.raises(ValueError, match="change only its repeats"):
         j.recover("payouts", intents=partial(payouts, ["payout"] * 3))
     assert paid == paid_before
     assert j.recover("payouts", intents=partial(payouts, ["payout", "payout 2", "payout 3"])).stopped is None
     assert paid == sellers
+
+
+def test_changing_only_the_repeat_of_a_key_keeps_the_effects_before_it(j: Journal) -> None:
+    paid: list[str] = []
+
+    def payouts(names: list[str], event: Committed) -> Any:
+        return (Intent(event.effect_key(name), partial(paid.append, name[:3])) for name in names)
+
+    with pytest.raises(ValueError, match="keep each key for its first use"):
+        j.recover("payouts", intents=partial(payouts, ["ann", "bob", "ann"]))
+
+    assert j.recover("payouts", intents=partial(payouts, ["ann", "bob", "ann 2"])).stopped is None
+    assert paid == ["ann", "bob", "ann"]
 
 
 @pytest.mark.parametrize("is_in_handler", [False, True])

@@ -101,8 +101,8 @@ class ConsumerCommand:
                 return True
         raise ValueError(
             f"two commands of this event have the name {self._name!r}, so the second would never run. If they are one "
-            "command, leave out the second. Otherwise, change only the second name, for example by adding the number "
-            "of its item, because the first command may already have run, and would run again under a new name."
+            "command, leave out the second. Otherwise, keep each name for its first use, and change only its repeats. "
+            "The earlier commands may already have run, and would run again under new names."
         )
 
     def read_status(self) -> requests.Steps[EffectEnding | Unsettled]:
