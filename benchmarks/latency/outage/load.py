@@ -1,6 +1,7 @@
 """Put one system through an outage, time its new work, and check its effects. This runs in the system's process."""
 
 import importlib
+import itertools
 import threading
 import time
 from collections import Counter
@@ -32,11 +33,15 @@ class Load(NamedTuple):
 
 
 class Case(NamedTuple):
-    """How payments fail, the steps of each saga, and the number of payment providers over which they are spread."""
+    """How payments fail, the steps of each saga, and the number of payment providers over which they are spread.
+
+    With `fails_every=5`, every fifth request for a payment fails, and the others succeed.
+    """
 
     failure: Failure
     steps: tuple[Step, ...]
     payment_providers: int = 1
+    fails_every: int = 1
 
 
 class Result(NamedTuple):
@@ -50,7 +55,7 @@ class Result(NamedTuple):
 
 
 class Providers:
-    """Payment providers that can only register customers until `is_repaired`, and an airline that always works."""
+    """Payment providers at which payments fail until `is_repaired`, and an airline that always works."""
 
     def __init__(self, load: Load, case: Case) -> None:
         self.is_repaired = threading.Event()
@@ -59,6 +64,7 @@ class Providers:
         self.unanswered: set[int] = set()
         self._load = load
         self._case = case
+        self._payments = itertools.count(1)
 
     def name(self, step: Step, number: int) -> str:
         """Return the provider of a saga's step."""
@@ -67,7 +73,9 @@ class Providers:
     def perform(self, step: Step, number: int) -> None:
         """Register a saga's customer, take its payment or book its seat."""
         if step == "pay" and not self.is_repaired.is_set():
-            self._fail(number)
+            if next(self._payments) % self._case.fails_every == 0:
+                self._fail(number)
+            self.unanswered.discard(number)
         self.started_at.setdefault(number, time.perf_counter())
         time.sleep(EFFECT_SECONDS)
         self.performed.append((step, number))
@@ -98,7 +106,10 @@ def run_case(library: str, service_name: str, location: str, load: Load, case: C
         try:
             with ThreadPoolExecutor(_CALLERS) as callers:
                 list(callers.map(lambda number: start(number, case.steps), range(load.sagas)))
-                _wait_until_quiet(load, providers)
+                if case.fails_every == 1:
+                    _wait_until_quiet(load, providers)
+                else:  # These sagas keep making progress, so it would only be quiet once they had all finished.
+                    time.sleep(load.quiet_seconds)
                 calls = []
                 for offset, due in at_fixed_rate(count):
                     due_times[load.sagas + offset] = due

@@ -2,7 +2,8 @@
 
 The new sagas start once the waiting ones have got as far as they can. The payment is either the first step or the
 second, and a provider that hangs times out after two seconds. In the cases with one call of two, another of the
-provider's calls still works. The run fails unless every effect succeeds exactly once.
+provider's calls still works. If only one call in five hangs, the waiting sagas keep making progress, and the new ones
+start while that backlog is being worked off. The run fails unless every effect succeeds exactly once.
 """
 
 from statistics import median
@@ -31,6 +32,7 @@ CASES = {
     "hang, second step": Case("hang", ("book", "pay")),
     "refused, one call of two": Case("refused", ("register", "pay")),
     "hang, one call of two": Case("hang", ("register", "pay")),
+    "hang, one call in five": Case("hang", ("pay", "book"), fails_every=5),
     "503, 20 providers": Case("503", ("pay", "book"), payment_providers=20),
     "hang, 20 providers": Case("hang", ("pay", "book"), payment_providers=20),
 }
