@@ -124,6 +124,7 @@ class Provider:
         self.blocked: set[str] = set()  # the keys to decline
         self.outages: dict[str, Outcome] = {}  # the outcome of each request and lookup, by the first part of its key
         self.down: dict[str | None, Outcome] = {}  # the same, by the name of its provider or of its action
+        self.slow: dict[str | None, float] = {}  # the further delay of each reply in seconds, by the provider's name
         self.answered_lookups: dict[str, list[float]] = defaultdict(list)  # their times, by key
         self._keys: dict[str, str] = {}  # by reference
         self._receipts: dict[str, str] = {}
@@ -155,7 +156,8 @@ class Provider:
             if not datagram:
                 break
             request = msgspec.json.decode(datagram, type=Request)
-            latency = self.conditions.latency_seconds(request)
+            request_seconds, reply_seconds = self.conditions.latency_seconds(request)
+            latency = request_seconds, reply_seconds + self.slow.get(request.provider, 0)
             if any(latency):
                 thread = threading.Thread(target=self._answer_slowly, args=(request, sender, *latency), daemon=True)
                 thread.start()

@@ -7,6 +7,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from journal import Journal
+from recovery.scheduling.slots import EXTRA_AFTER_SECONDS
 from tests.faults.chaos.faults import Faults
 from tests.faults.chaos.provider import Outcome, Provider
 from tests.faults.chaos.shop.conditions import DEBIT
@@ -22,6 +23,8 @@ A short campaign only gets the first. A lost reply could carry out the debit or 
 """
 SCOPES: Final = ((PAYMENTS,), ("charge", DEBIT))
 """What is down, in one outage after another. In a partial outage, the provider's other calls and its lookups work."""
+SLOW_SECONDS: Final = 1.2 * EXTRA_AFTER_SECONDS
+"""Delays all the provider's replies in a partial outage, so that the consumer moves those calls to extra threads."""
 
 
 class Sample(NamedTuple):
@@ -53,10 +56,13 @@ class PaymentOutages:
         outcome = next(self._outcomes)
         scope = next(self._scopes)
         time.sleep(seconds / 3)
-        with self._outages.during(outcome if PAYMENTS in scope else f"{outcome}, in part"):
+        is_partial = PAYMENTS not in scope
+        with self._outages.during(f"{outcome}, in part" if is_partial else outcome):
             self._provider.down = dict.fromkeys(scope, outcome)
+            self._provider.slow = {PAYMENTS: SLOW_SECONDS} if is_partial else {}
             time.sleep(seconds / 3)
             self._provider.down = {}
+            self._provider.slow = {}
         time.sleep(seconds / 3)
 
     def sample(self, journal: Journal) -> None:
@@ -70,7 +76,12 @@ class PaymentOutages:
         kills = [fault for fault in self._faults if fault.kind == "SIGKILL"]
         answered = [entry.request for entry in self._provider.entries if entry.outcome == "answered"]
         elsewhere = [request for request in answered if request.provider not in (None, PAYMENTS)]
+        payments = [entry for entry in self._provider.entries if entry.request.provider == PAYMENTS]
         return {
+            "slow calls in a partial outage": sum(
+                entry.answered_at - entry.arrived_at >= SLOW_SECONDS and self._was_partial(entry.arrived_at)
+                for entry in payments
+            ),
             "outages that opened the circuit": self._count_outages(self._samples),
             "kills": sum(bool(self._outages.between(kill.started_at, kill.started_at)) for kill in kills),
             "kills with an open circuit": sum(self._was_open(kill.pid, kill.started_at) for kill in kills),
@@ -86,6 +97,9 @@ class PaymentOutages:
     def _count_outages(self, samples: list[Sample]) -> int:
         """Return the number of outages that include any of the samples."""
         return sum(any(each.started_at <= sample.at <= each.ended_at for sample in samples) for each in self._outages)
+
+    def _was_partial(self, at: float) -> bool:
+        return any(outage.kind.endswith("in part") for outage in self._outages.between(at, at))
 
     def _was_open(self, pid: int | None, at: float) -> bool:
         """Return whether a worker's circuit had opened in the outage that was going on at a given time."""
