@@ -27,7 +27,8 @@ from journal._engine.effects.calls import EffectCall, Progress
 from journal._engine.log import restores
 from recovery import Verdict
 from recovery.halts import Halts
-from recovery.scheduling.providers import Providers
+from recovery.scheduling.bulkhead import Bulkhead
+from recovery.scheduling.lanes import Lane
 from recovery.scheduling.scheduler import Scheduler
 from recovery.scheduling.turns import Turn
 
@@ -145,15 +146,20 @@ def _without_deferred_rows(real: Any, saver: Saver) -> Any:
     return [(key, value) for key, value in rows if not key.startswith(DEFERRED_EVENTS)]
 
 
-def _raise_the_limit(real: Any, scheduler: Scheduler[Any], *arguments: Any) -> None:
-    real(scheduler, *arguments)
-    scheduler._doubts_max += 1
-    scheduler._room_for_doubts += 1
+def _raise_the_limit(real: Any, bulkhead: Bulkhead, name: str | None) -> Any:
+    return real(bulkhead, name) + 1
 
 
-def _exempt_every_retry(real: Any, providers: Providers, turn: Turn[Any], **options: Any) -> None:
-    if turn.kind != "retry":
-        real(providers, turn, **options)
+def _lift_named_limits(real: Any, bulkhead: Bulkhead, name: str | None) -> Any:
+    return name is not None or real(bulkhead, name)
+
+
+def _exempt_every_retry(real: Any, bulkhead: Bulkhead, turn: Turn[Any], name: str | None) -> Any:
+    return turn.is_retry or real(bulkhead, turn, name)
+
+
+def _omit_retries(real: Any, bulkhead: Bulkhead, lane: Lane) -> Any:
+    return not lane.is_retry and real(bulkhead, lane)
 
 
 _MIXED: Final[dict[str, Any]] = {"scenario": "mixed"}
@@ -174,19 +180,19 @@ CONSUMER_BUGS: Final = {
         deferred, "settled_through", lambda *_, row, **__: row.read_through, "saved cursor", _BLOCKED
     ),
     "retry stays out of its group": Bug(Feed, "add_retries", _do_nothing, "ahead of a retry|never ran", _BLOCKED),
-    "in-doubt limit is too high": Bug(Scheduler, "__init__", _raise_the_limit, "beyond the limit", _OUTAGE),
+    "in-doubt limit is too high": Bug(Bulkhead, "count_room", _raise_the_limit, "beyond the limit", _OUTAGE),
     "start forgets the doubts": Bug(Attempts, "wake_all", _do_nothing, "beyond the limit|does not count", _OUTAGE),
     "waiting events ignore their provider's limit": Bug(
-        Providers, "_may_add_doubt", lambda *_: True, "beyond its provider's limit", _NAMED_OUTAGE
+        Bulkhead, "may_add_doubt", _lift_named_limits, "beyond its provider's limit", _NAMED_OUTAGE
     ),
     "retry is exempt at every provider": Bug(
-        Providers, "restrict", _exempt_every_retry, "beyond its provider's limit", _NAMED_OUTAGE
+        Bulkhead, "_admits", _exempt_every_retry, "beyond its provider's limit", _NAMED_OUTAGE
     ),
     "timeout is no doubt": Bug(attempts, "_is_in_doubt", lambda *_: False, "does not count", _OUTAGE),
     "throttle counts for the limit": Bug(attempts, "_is_in_doubt", lambda *_: True, "throttle counts", _OUTAGE),
     "throttle hides a timeout": Bug(outcomes, "_reason_for_doubt", lambda *_: ledger.THROTTLED, "hides", _OUTAGE),
     "throttle is never a proof": Bug(outcomes, "_can_afford_doubt", lambda *_: True, "not taken as a proof", _OUTAGE),
-    "failed event is never retried": Bug(Scheduler, "_choose_retry", lambda *_, **__: None, "never ran", _BLOCKED),
+    "failed event is never retried": Bug(Bulkhead, "_has_room", _omit_retries, "never ran", _BLOCKED),
     "cursor passes a stop": Bug(EffectConsumer, "_advance", _skip_stop, "saved cursor is past an unsettled"),
     "checkpoint is ignored": Bug(
         ReadModelConsumer,

@@ -329,7 +329,8 @@ class Reader:
 
     def _intents(self, event: Committed) -> list[Intent]:
         sim, process = self._sim, current_call.get().process
-        full_providers: set[str] = set()
+        start: Start | None = None
+        full_providers: set[str | None] = set()
         # An event without a group is asked whether it has any work, and starts none.
         if not process.is_killed and event.position not in self._unordered:
             sim.waiting.check_order(event.position)
@@ -337,7 +338,7 @@ class Reader:
             sim.coverage[READ_ON] += any(effect.head < event.position for effect in self._running)
             if self.isolates:
                 start = Start(event.position, process, self.concurrency, self._running, self._group_of)
-                sim.waiting.check_in_doubt_limits(start)
+                sim.waiting.check_in_doubt_limit(start)
                 full_providers = sim.waiting.find_full_providers(start)
         sim.may_raise()
         sim.tenants.may_raise("intents-raises", event)
@@ -345,14 +346,18 @@ class Reader:
         for provider in sim.providers_of(event):
             # The resend of a parked event may find its effect in doubt, which it may settle at any provider.
             was_in_doubt = is_open(sim.audit.history(provider.key))
-            run = partial(self._run, provider, event.position, full_providers, was_in_doubt=was_in_doubt)
+            held_back = start if provider.name in full_providers else None
+            run = partial(self._run, provider, event.position, held_back, was_in_doubt=was_in_doubt)
             intents.append(provider.intent_with(run))
         return intents
 
-    def _run(self, provider: Provider, position: int, full_providers: set[str], *, was_in_doubt: bool) -> Any:
-        begins_at = None if was_in_doubt or current_entry().may_have_happened else provider.name
-        self._sim.check(begins_at not in full_providers, "effect began beyond its provider's limit", provider.key)
-        effect = RunningEffect(position, self._sim.audit.head, begins_at)
+    def _run(self, provider: Provider, position: int, held_back: Start | None, *, was_in_doubt: bool) -> Any:
+        """Run an effect. `held_back` is the start of its turn, if its provider was at the in-doubt limit then."""
+        adds_doubt = not (was_in_doubt or current_entry().may_have_happened)
+        if adds_doubt and held_back:
+            has_room_now = provider.name not in self._sim.waiting.find_full_providers(held_back)
+            self._sim.check(has_room_now, "effect began beyond its provider's limit", provider.key)
+        effect = RunningEffect(position, self._sim.audit.head, provider.name, adds_doubt)
         is_awaited = provider.run_timeout is None  # After its `run_timeout`, an effect can outlast its turn.
         if is_awaited:
             self._running.append(effect)

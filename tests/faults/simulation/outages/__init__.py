@@ -1,5 +1,11 @@
 """Checks that an outage stays with its provider, on a clock that only advances while every thread is asleep.
 
-`plans.py` chooses the providers and the orders, `delays.py` decides whether a healthy order has a reason to wait, and
-`workload.py` runs a real consumer for them. The planted bugs are in `bugs.py`.
+`plans.py` chooses the providers and the orders, and `workload.py` runs a real consumer for them. The checks only know
+what the providers see (`traffic.py`), and nothing of the scheduler's state:
+
+    delays    another provider's failures or slowness don't delay an order
+    twins     naming a provider doesn't starve its healthy tenants, or the payments behind its texts
+    limits    the consumer keeps to its slots, and a dead gateway doesn't use up the texts
+
+The planted bugs are in `bugs.py`.
 """

@@ -7,25 +7,48 @@ from typing import Any, Final, NamedTuple
 from tests.faults.simulation.simulation import Simulation
 
 HEALTHY: Final = ("mail", "payments", None)
-TROUBLES: Final = ("refuses", "errs", "hangs", "hangs", "throttles")
-"""The first and the last of these prove that nothing has happened. The others leave an effect in doubt."""
-SHAPES: Final = ("one step", "one step", "after a healthy step", "partial", "some tenants", "texts", "text events")
+TROUBLES: Final = ("refuses", "throttles", "errs", "hangs", "hangs", "is slow")
+"""The first two prove that nothing has happened, and the last one succeeds. The others leave an effect in doubt."""
+ORDER_SHAPES: Final = ("one step", "after a healthy step", "partial", "flaky", "some tenants", "some tenants")
 """How orders use a failing provider.
 
-In a "partial" outage, an order's first request there works, and its second one fails. With "some tenants", whole orders
-succeed there. "texts" are two effects with `on_uncertain="continue"`, which come before a healthy payment.
-With "text events", each of those three is an event of its own.
+In a "partial" outage, an order's first request there works, and its second one fails. A "flaky" provider fails the
+first attempt of some orders. With "some tenants", it fails every attempt of those orders, and the others succeed.
+"""
+TEXT_SHAPES: Final = ("texts", "text events", "last text")
+"""How orders use a gateway for texts, which are effects with `on_uncertain="continue"`.
+
+Two "texts" come before a healthy payment. With "text events", each of those three is an event of its own. A "last text"
+comes after a healthy step, and no work waits behind it.
 """
 ARRIVAL_SECONDS: Final = 60
 """Orders arrive for this long."""
+END_SECONDS: Final = ARRIVAL_SECONDS + 5
+FEW_DEAD_TENANTS: Final[dict[str, Any]] = {
+    "concurrency": 4,
+    "failing": 1,
+    "shape": "some tenants",
+    "failing-share": 0.2,
+    "trouble": "hangs",
+    "timeout": 5,
+    "idempotent": "forever",
+    "orders": 70,
+    "backlog": 0,
+}
+"""An outage that needs most of the workers, but not all."""
+MANY_IN_DOUBT: Final = {"concurrency": 2, "failing": 8, "orders": 70, "trouble": "errs", "idempotent": 3_600}
+MANY_SLOW: Final = {"concurrency": 2, "failing": 20, "trouble": "is slow", "timeout": 30}
+PRESETS: Final = (FEW_DEAD_TENANTS, MANY_IN_DOUBT, MANY_SLOW, FEW_DEAD_TENANTS, *16 * [{}])
+"""The seeds take turns with these settings, because random ones seldom produce such outages."""
 
 
 class Step(NamedTuple):
-    """One effect of an order. It fails every time if it has a `trouble`."""
+    """One effect of an order. Each attempt has its `trouble`, or only the first one if that `is_transient`."""
 
     provider: str | None
     trouble: str | None = None
     idempotent: Any = "forever"
+    is_transient: bool = False
 
     @property
     def continues(self) -> bool:
@@ -41,32 +64,32 @@ class Step(NamedTuple):
 class Order(NamedTuple):
     """The work of one stream, which is a single event unless it `is_split` into one for each step.
 
-    An order is healthy if no effect fails at any of its providers.
+    An order `is_healthy` if no effect has trouble at any of its providers. It `is_healthy_tenant` if only the effects
+    of other orders have trouble there, and that trouble isn't a throttle, which asks all of them to wait.
     """
 
     stream: str
     arrives_at: float
     steps: tuple[Step, ...]
     is_healthy: bool = False
+    is_healthy_tenant: bool = False
     is_split: bool = False
 
 
 class Plan:
-    """Has up to 50 providers, of which all but three fail throughout.
+    """Has up to 50 providers, of which all but three have trouble throughout.
 
     Attributes:
         orders: In the order of their arrival.
-        partly_working: The failing providers at which some orders succeed.
-        hangs: Whether any provider hangs.
-        is_comparable: Whether to compare the orders that get past their texts, with names and without. If one of
-            several failing providers hangs, that number mostly depends on which of them happen to get the workers.
+        has_slow_requests: Whether any provider hangs or is slow.
+        is_comparable: Whether to run the history without names as well, and compare the two. If one of several failing
+            providers is slow, the result without names mostly depends on which of them happen to get the workers.
     """
 
     def __init__(self, sim: Simulation) -> None:
         self._sim = sim
         self.concurrency: int = sim.setting("concurrency", 2, 3, 4, 8, 8)
         self.orders: list[Order] = []
-        self.partly_working: set[str | None] = set()
         self.failing: int = sim.setting("failing", 1, 1, 1, 2, 2, 3, 8, 20, 47)
         for number in range(self.failing):
             self._add_failing(f"provider-{number}")
@@ -75,28 +98,32 @@ class Plan:
             self._add_order(steps, sim.random.uniform(0, ARRIVAL_SECONDS), is_healthy=True)
         self.orders.sort(key=lambda order: order.arrives_at)
         all_steps = [step for order in self.orders for step in order.steps]
-        self.hangs = any(step.trouble == "hangs" for step in all_steps)
-        self.is_comparable = any(step.continues for step in all_steps) and (self.failing == 1 or not self.hangs)
+        self.has_slow_requests = any(step.trouble in ("hangs", "is slow") for step in all_steps)
+        has_dependents = any(order.is_healthy_tenant or order.steps[0].continues for order in self.orders)
+        self.is_comparable = has_dependents and (self.failing == 1 or not self.has_slow_requests)
 
     def _add_failing(self, provider: str) -> None:
         sim = self._sim
-        shape = sim.setting("shape", *SHAPES)
+        shape = sim.setting("shape", *ORDER_SHAPES, *TEXT_SHAPES)
         failing = Step(provider, sim.setting("trouble", *TROUBLES), sim.setting("idempotent", "forever", 3_600))
         text = failing._replace(idempotent=False)
-        backlog_share = sim.random.choice((0, 0.5, 1))
-        if shape == "some tenants":
-            self.partly_working.add(provider)
+        backlog_share = sim.setting("backlog", 0, 0, 0.5, 1)
+        failing_share = sim.setting("failing-share", 0.1, 0.2, 0.5)
         for _ in range(max(3, sim.setting("orders", 12, 30, 70) // self.failing)):
+            is_affected = sim.chance(failing_share)
             steps = {
                 "one step": [failing],
                 "after a healthy step": [self._healthy_step(), failing],
                 "partial": [Step(provider), failing],
-                "some tenants": [sim.random.choice((Step(provider), failing))],
+                "flaky": [failing._replace(is_transient=True) if is_affected else Step(provider)],
+                "some tenants": [failing if is_affected else Step(provider)],
                 "texts": [text, text, Step("payments")],
                 "text events": [text, text, Step("payments")],
+                "last text": [self._healthy_step(), text],
             }[shape]
             arrives_at = 0 if sim.chance(backlog_share) else sim.random.uniform(0, ARRIVAL_SECONDS)
-            self._add_order(steps, arrives_at, is_split=shape == "text events")
+            is_healthy_tenant = steps == [Step(provider)] and failing.trouble != "throttles"
+            self._add_order(steps, arrives_at, is_healthy_tenant=is_healthy_tenant, is_split=shape == "text events")
 
     def _healthy_step(self) -> Step:
         return Step(self._sim.random.choice(HEALTHY))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from functools import partial
 from typing import Any, Final
 
@@ -15,8 +15,11 @@ from journal._base.storage import Pending
 from journal._engine.runtime import sync_driver
 from journal._engine.runtime.watcher import Watcher
 from tests.faults.simulation import processes, scheduler
+from tests.faults.simulation.outages import twins
 from tests.faults.simulation.outages.delays import Delays
-from tests.faults.simulation.outages.plans import ARRIVAL_SECONDS, Order, Plan
+from tests.faults.simulation.outages.limits import Limits
+from tests.faults.simulation.outages.plans import END_SECONDS, PRESETS, Order, Plan
+from tests.faults.simulation.outages.traffic import Traffic
 from tests.faults.simulation.processes import Process
 from tests.faults.simulation.scheduler import SECOND, Loop, Thread
 from tests.faults.simulation.simulation import Events, Simulation, consumer_call
@@ -25,13 +28,11 @@ from tests.support.stubs import Boom
 REQUEST_SECONDS: Final = 0.02
 TIMEOUTS_SECONDS: Final = (5, 30)
 RETRY_AFTER_SECONDS: Final = (2, 60)
-END_SECONDS: Final = ARRIVAL_SECONDS + 5
 SPARE_SECONDS: Final = 30
 """A history with names may take this much longer than its twin, because their backoffs and probes are random."""
 LONG_WAIT_SECONDS: Final = 3_600
 """Replaces the longest wait of a thread. Waking twice a second for nothing would make up most of the steps."""
 STEPS_MAX: Final = 1_000_000
-COMPARED: Final = "orders completed past a failed text, in the histories without names"
 MANY_PROVIDERS: Final = "histories with 50 providers"
 
 
@@ -59,7 +60,7 @@ def _poll_once(watcher: Watcher) -> None:
 
 
 class OutageSimulation(Simulation):
-    """Checks that healthy orders don't wait, and that naming the providers doesn't leave more orders incomplete.
+    """Checks that healthy orders don't wait, and that naming the providers doesn't starve the other orders.
 
     The journal's own work takes no time here. Once every thread is asleep, the clock jumps to the next timer.
     """
@@ -69,7 +70,7 @@ class OutageSimulation(Simulation):
     process_type = FaultlessProcess
 
     def __init__(self, seed: int, settings: dict[str, Any] | None = None) -> None:
-        super().__init__(seed, settings)
+        super().__init__(seed, settings or PRESETS[seed % len(PRESETS)])
         self.stall_probability = 0
         self.has_faults = False
         self.coverage.clear()
@@ -79,16 +80,19 @@ class OutageSimulation(Simulation):
         self._orders = {order.stream: order for order in self._plan.orders}
         self._timeout = self.setting("timeout", *TIMEOUTS_SECONDS)
         self._retry_after = self.setting("retry-after", *RETRY_AFTER_SECONDS)
-        self._delays = Delays(self, self._plan)
-        self._passed_texts = 0  # the orders that were completed after a failed text
-        self._passed_without_names = 0
+        self._traffic = Traffic(self)
+        self._delays = Delays(self, self._plan, self._traffic)
+        self._limits = Limits(self, self._plan, self._traffic, has_names=self._has_names)
+        self._is_over = False
+        self._service = self._service_without_names = twins.Service()
+        self.coverage[MANY_PROVIDERS] = int(self._plan.failing == 47)
+        self.coverage.update({twins.COMPARED_TENANTS: 0, twins.COMPARED_TEXTS: 0})
 
     def run(self) -> int:
         if self._has_names and self._plan.is_comparable:
             twin = OutageSimulation(self.seed, self._settings | {"has-names": False})
             twin.run()
-            self._passed_without_names = twin._passed_texts
-        self.coverage.update({COMPARED: self._passed_without_names, MANY_PROVIDERS: int(self._plan.failing == 47)})
+            self._service_without_names = twin._service
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(Watcher, "_run_poller", _poll_once)
             for module in (processes, scheduler, sync_driver):
@@ -111,7 +115,7 @@ class OutageSimulation(Simulation):
         if self.timers and not self.ready and not self.sleeping:
             first = min(self.timers.values())
             seconds = (first - STEPS_MAX * 2) / 1e6
-            if self._has_names:
+            if self._has_names and not self._is_over:
                 self._delays.check_sleep(seconds - self._seconds)
             self._seconds = seconds
             self.timers.update({waiter: 0 for waiter, at in self.timers.items() if at == first})
@@ -145,10 +149,11 @@ class OutageSimulation(Simulation):
             self.check(self.steps < STEPS_MAX, "livelock")
 
     def recover_and_check(self) -> None:
-        counts = self._passed_texts, self._passed_without_names
-        self.check(counts[0] >= counts[1], "fewer orders are completed with names than without", *counts)
+        self._service = twins.measure(self._plan, self._traffic)
+        if self._has_names and self._plan.is_comparable:
+            twins.compare(self, self._service, self._service_without_names)
         trace, self.trace = self.trace, []
-        self._has_names = False  # Orders may wait from here on.
+        self._is_over = True
         self.any_process().shut_down()
         self.drain(self.step)
         self.trace = trace
@@ -162,27 +167,21 @@ class OutageSimulation(Simulation):
                 return
             indexes = list(range(len(order.steps)))
             events = [[index] for index in indexes] if order.is_split else [indexes]
+            self._traffic.arrived[order.stream] = order
             j.append_all(order.stream, [(str(each), each) for each in events])
-            self._delays.note_arrival(order)
             if order.is_healthy:
                 self.log(f"{order.stream} arrives, and is healthy")
         self._sleep(END_SECONDS - self._seconds)
-        # Trials only get half of the workers, rounded down, and so they take longer if they hang.
-        slowdown = self._plan.concurrency / (self._plan.concurrency // 2) if self._plan.hangs else 1
-        end = slowdown * END_SECONDS + SPARE_SECONDS
-        while self._passed_texts < self._passed_without_names and self._seconds < end:
+        while self._seconds < END_SECONDS + SPARE_SECONDS and self._is_behind_twin():
             self._sleep(1)
+
+    def _is_behind_twin(self) -> bool:
+        return twins.measure(self._plan, self._traffic).passed_texts < self._service_without_names.passed_texts
 
     def _intents(self, event: Committed) -> Iterable[Intent]:
         order = self._orders[event.stream]
-        if order.steps[0].continues:
-            return self._yield_intents(order, event.data)
-        return [self._intent(order, index) for index in event.data]
-
-    def _yield_intents(self, order: Order, indexes: list[int]) -> Iterator[Intent]:
-        for index in indexes:
-            yield self._intent(order, index)
-            self._delays.note_passed(order, index)
+        intents = (self._intent(order, index) for index in event.data)
+        return intents if order.steps[0].continues else list(intents)
 
     def _intent(self, order: Order, index: int) -> Intent:
         step = order.steps[index]
@@ -195,17 +194,17 @@ class OutageSimulation(Simulation):
         )
 
     def _request(self, order: Order, index: int) -> None:
-        step = order.steps[index]
-        self.log(f"{order.stream} calls {step.provider}, which {step.trouble or 'answers'}")
-        self._delays.note_request(order, step)
-        self._sleep(self._timeout if step.trouble == "hangs" else REQUEST_SECONDS)
-        self._delays.note_reply(order, index)
-        match step.trouble:
-            case None:
-                self._passed_texts += order.steps[0].continues
+        request = self._traffic.note_request(order, index)
+        trouble = None if request.step.is_transient and request.is_retry else request.step.trouble
+        self.log(f"{order.stream} calls {request.step.provider}, which {trouble or 'answers'}")
+        self._limits.check_request(order, request)
+        self._sleep(self._timeout if trouble in ("hangs", "is slow") else REQUEST_SECONDS)
+        self._traffic.note_reply(order, index, has_succeeded=trouble in (None, "is slow"))
+        self._delays.count_served(order)
+        match trouble:
             case "refuses":
                 raise NotPerformed("connection refused")
             case "throttles":
                 raise RetryAfter(self._retry_after)
-            case _:
+            case "errs" | "hangs":
                 raise Boom("no answer")
