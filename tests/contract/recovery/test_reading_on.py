@@ -301,7 +301,7 @@ def test_failed_save_is_reported_once_the_running_effect_has_ended(
 
 
 def test_events_that_have_started_no_longer_count_as_waiting(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("recovery.scheduling.window._WAITING_BYTES_PER_WORKER", 1)
+    monkeypatch.setattr("recovery.scheduling.window._KEPT_BYTES_PER_WORKER", 1)
     bank.save_every(0.02)
     with bank.consumer():
         first = bank.start_slow("ann charge")
@@ -332,7 +332,7 @@ def test_reading_pauses_while_the_window_is_full(bank: Bank, monkeypatch: pytest
 
 
 def test_rest_of_a_page_starts_although_enough_events_wait(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("recovery.scheduling.window._WAITING_BYTES_PER_WORKER", 1)
+    monkeypatch.setattr("recovery.scheduling.window._KEPT_BYTES_PER_WORKER", 1)
     slow = bank.hold("ann charge")
     for request in ("ann charge", "ann refund", "bob charge"):
         bank.append(request)
