@@ -91,7 +91,8 @@ def _print_targets(load: Load, results: dict[tuple[str, str], Result]) -> None:
     for (case, system), result in results.items():
         if system != JOURNAL:
             continue
-        doubts_max = min(2 * CASES[case].payment_providers, 8) * load.workers
+        # Failing providers are stopped at 8 doubts per worker in all, when as many calls may still be running.
+        doubts_max = min(2 * CASES[case].payment_providers, 16) * load.workers
         verdicts = [
             measure.verdict("All", is_met=result.on_time == len(result.latencies_ms)),
             measure.verdict(f"Under {MEDIAN_MS_MAX}", is_met=median(result.latencies_ms) < MEDIAN_MS_MAX),
