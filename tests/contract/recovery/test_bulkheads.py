@@ -1,5 +1,6 @@
 """Each named provider has its own slots, lanes and limits. All times are virtual."""
 
+import asyncio
 from collections.abc import Callable
 from itertools import pairwise
 from typing import Any
@@ -134,6 +135,27 @@ def test_slow_providers_leave_extra_threads_for_one_that_becomes_slow_later(traf
 
     assert traffic.longest_wait("export") < SLOW.seconds + AT_ONCE
     assert traffic.longest_wait("mail") < AT_ONCE
+
+
+def test_backlog_at_slow_providers_does_not_starve_the_retry_of_another(traffic: Traffic) -> None:
+    """Each turn from their lanes keeps its common slot while its generator prepares the call."""
+    prepared: set[int] = set()
+
+    async def prepare(event: Committed) -> None:
+        # The first turn is quick, so that the backlog builds up in the lanes instead of the ready queue.
+        await asyncio.sleep(0.9 if event.position in prepared else 0)
+        prepared.add(event.position)
+
+    traffic.code["prepare"] = prepare
+    for bank in "abcd":
+        traffic.replies[bank] = Reply(2)
+        traffic.order("prepare", bank, count=20)
+    traffic.replies["mail"] = lambda call: QUICK if call.is_retry else REFUSED
+    traffic.order("mail", at=8)
+
+    traffic.run(20)
+
+    assert traffic.longest_wait("mail") < 5
 
 
 def test_provider_that_is_quick_again_returns_to_the_common_slots(traffic: Traffic) -> None:
