@@ -42,6 +42,7 @@ class FakeEffect:
     calls: list[str]
     is_accepted: bool = False
     handler_name: str = "on_permanent_failure"
+    provider = None
 
     def repeats(self, first: object) -> bool:
         return True

@@ -47,6 +47,7 @@ class ConsumerCommand:
     is_accepted = False
     is_held = False
     handler_name = "on_refused"
+    provider = None
 
     def __init__(
         self,

@@ -21,8 +21,8 @@ from msgspec.structs import replace
 
 from journal._base import storage
 from journal._base.format.packing import encode, name_key, pack_u64
-from journal._base.format.records import CursorRow, FailedRow
-from journal._base.format.tables import CURSORS, DEFERRED_EVENTS, FAILED_EVENTS, RESOLVED_EVENTS
+from journal._base.format.records import ActionRow, CursorRow, FailedRow
+from journal._base.format.tables import CURSOR_ACTIONS, CURSORS, DEFERRED_EVENTS, FAILED_EVENTS, RESOLVED_EVENTS
 from journal._base.primitives.requests import Read, Steps
 from journal._base.primitives.rows import get_all
 from journal._engine.log import cursors
@@ -133,12 +133,18 @@ def erase_errors(at: int, reader: storage.Reader, _: object) -> storage.Write:
         if failed.failure.error not in (None, _ERASED):
             rows.append((stored.key, encode(replace(failed, failure=replace(failed.failure, error=_ERASED)))))
             names.add(stored.key[len(FAILED_EVENTS) + 1 : -8])
+    for stored in storage.scan_all(reader, CURSOR_ACTIONS):
+        action = storage.decode_row(stored, ActionRow)
+        if action.error not in (None, _ERASED):
+            rows.append((stored.key, encode(replace(action, error=_ERASED))))
+            names.add(stored.key[len(CURSOR_ACTIONS) + 1 : -8])
     for stored in storage.scan_all(reader, CURSORS):
         old = new = storage.decode_row(stored, CursorRow)
         if old.failure and old.failure.error:
             new = replace(new, failure=replace(old.failure, error=_ERASED))
         # A running consumer may have read a failure before this erasure, and save it afterwards, which would bring the
-        # erased text back. A new revision makes that save fail, so that the consumer reads the failure again.
+        # erased text back. A new revision makes that save fail, so that the consumer reads the failure again. It
+        # also makes each handle drop the actions that it has cached for a status.
         if stored.key[1:] in names:
             new = replace(new, revision=cursors.next_revision(old, at))
         if new != old:

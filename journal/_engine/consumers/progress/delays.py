@@ -64,5 +64,6 @@ def read_stop(reader: storage.Reader, event: Committed, failure: ConsumerFailure
         key=key,
         reason="unresolved" if is_lookup else "failed",
         error=error,
+        provider=failure.provider,
         delay_ends_at=ends_at,
     )

@@ -132,12 +132,12 @@ def _with_cause(ctx: Context, failure: ConsumerFailure, cause: Stop | Exception)
             return replace(failure, is_stuck=True, key=encode_key(cause.key), reason="dismissed")
         if error is not None and has_mark(error, SHARED_KEY):  # No retry can help either.
             return replace(failure, is_stuck=True, key=encode_key(cause.key), reason=KEY_OF_OTHER)
-        reason: str = "restored" if waits_for_restore(cause) else cause.reason
-        if _unresolved_reason(cause) == "uncertain":
-            reason = NEEDS_OUTCOME
+        if waits_for_restore(cause):  # A restore stops every provider, and says nothing about this one.
+            return replace(failure, key=encode_key(cause.key), reason="restored")
+        reason = NEEDS_OUTCOME if _unresolved_reason(cause) == "uncertain" else cause.reason
         if _unresolved_reason(cause) in _FAILED_LOOKUPS:  # A failed lookup leaves the effect's record as it was.
             failure = replace(failure, error=getattr(error, "error", None) or "it didn't answer in time")
-        return replace(failure, key=encode_key(cause.key), reason=reason)
+        return replace(failure, key=encode_key(cause.key), reason=reason, provider=cause.provider)
 
     if error is None:
         return failure

@@ -223,7 +223,7 @@ def deletion(reader: storage.Reader, name: str, action: ActionRow) -> Change:
     """
     passed = read_passed(reader, read_actions(reader, name))
     dismissals = [
-        replace(last, action="dismiss", at=action.at, actor=action.actor, reason=action.reason)
+        replace(last, action="dismiss", at=action.at, actor=action.actor, reason=action.reason, error=None)
         for last in passed.values()
     ]
     actions = (replace(action, action="delete"), *dismissals)

@@ -16,6 +16,7 @@ from journal._engine.consumers.repairs import cursor_actions, resolutions
 
 RETRY_CRASHES_MAX: Final = 3
 """The retry of a parked event fails once this many owners have died since it was requested. It may be the cause."""
+RETRY_CRASHED: Final = f"The process has died {RETRY_CRASHES_MAX} times since this retry was requested."
 
 
 class KnownActions:
