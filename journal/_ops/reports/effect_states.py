@@ -29,6 +29,8 @@ ADVICE: Final = {
     "If no call will follow, check the provider and resolve the effect.",
     "uncertain": "Check with the provider whether the effect happened. "
     "Recording the wrong outcome will duplicate or lose the effect.",
+    "undetermined": "An operator has recorded that the outcome cannot be determined. The effect is not sent again, "
+    "and you don't need to do anything. If you learn the outcome later, you can still record it.",
     "failed": "The last attempt failed, and the next call with this key tries again. "
     "If it keeps failing, fix the cause. "
     "If no call will follow, resolve the effect.",
@@ -115,6 +117,8 @@ def state_of(effect: EffectDetail) -> str:
 def idle_state(record: EffectRecord, *, is_found: bool, may_have_happened: bool) -> str:
     """Return `state_of` for an effect that has no attempt in progress, and doesn't wait for a lookup."""
     state = recorded_state(asdict(record), is_found=is_found)
+    if (state, record.via) == ("uncertain", "resolve"):
+        return "undetermined"
     if state == "unwanted" and may_have_happened:
         return "failed-permanently-in-doubt"
     if state in ("failed", "failed-permanently") and may_have_happened:
