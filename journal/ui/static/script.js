@@ -5,6 +5,7 @@ const PAUSE_PER_LOAD_TIME = 10;
 const TIMEOUT_MS = 30000;
 const byId = (id) => document.getElementById(id);
 const parse = async (response) => new DOMParser().parseFromString(await response.text(), "text/html");
+const tokenInLink = () => new URLSearchParams(location.hash.slice(1)).get("token");
 const isPaused = () => sessionStorage.getItem("journal-paused") === "true";
 
 function update(region, fresh) {
@@ -73,7 +74,7 @@ function select({ target }) {
 }
 
 function logIn() {
-  const token = new URLSearchParams(location.hash.slice(1)).get("token");
+  const token = tokenInLink();
   if (!token) return;
   history.replaceState(null, "", location.pathname + location.search);
   if (!byId("login")) return;
@@ -84,7 +85,9 @@ function logIn() {
 addEventListener("submit", submit);
 addEventListener("input", (event) => event.target.form?.setAttribute("data-edited", ""));
 addEventListener("change", select);
-addEventListener("hashchange", logIn);
+// A new link differs from the open page only in its fragment, so the browser loads nothing. The session may have ended
+// with a restart of the server, which only a reload can tell.
+addEventListener("hashchange", () => tokenInLink() && location.reload());
 logIn();
 
 const toggle = byId("live");

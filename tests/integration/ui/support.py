@@ -1,6 +1,10 @@
 import contextlib
+import json
 import re
+import subprocess
+import sys
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import httpx
@@ -79,3 +83,20 @@ def mounted(source: Journal, actor: str = "ana", **options: Any) -> Iterator[htt
         httpx.Client(base_url=f"{url}/ops/journal", headers={"Origin": url}, timeout=60, verify=False) as client,
     ):
         yield client
+
+
+@contextlib.contextmanager
+def journal_ui(directory: Path, *options: str, location: str | None = None, port: int = 0) -> Iterator[str]:
+    """Run the command for `directory / "journal"` or another location, and yield its link. It logs to `ui.log`."""
+    location = location or str(directory / "journal")
+    command = [sys.executable, "-m", "journal", "ui", location, f"--port={port}", "--json", *options]
+    with (
+        (directory / "ui.log").open("w") as log,
+        subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log) as process,
+    ):
+        assert process.stdout
+        try:
+            yield json.loads(process.stdout.readline())["url"]
+        finally:
+            process.terminate()
+        assert process.stdout.read() == b""

@@ -1,9 +1,6 @@
 """The UI in Chromium."""
 
-import contextlib
 import json
-import subprocess
-import sys
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -20,7 +17,18 @@ from starlette.routing import Route, Router
 
 import journal
 from journal import Accepted, Committed, Intent, Journal, NotPerformed, Uncertain
-from tests.integration.ui.support import ACTION_PATHS, HOSTILE, JARGON, LOST, LOST_KEY, PAGES, PAUSE, mounted, order
+from tests.integration.ui.support import (
+    ACTION_PATHS,
+    HOSTILE,
+    JARGON,
+    LOST,
+    LOST_KEY,
+    PAGES,
+    PAUSE,
+    journal_ui,
+    mounted,
+    order,
+)
 from tests.support.airline import DOWN, Airline, passengers
 from tests.support.browser import serve
 from tests.support.checkout import DECLINED, Checkout
@@ -40,22 +48,6 @@ pytestmark = pytest.mark.needs("chromium")
 DESKTOP: dict[str, Any] = {"viewport": {"width": 1440, "height": 900}}
 
 
-@contextlib.contextmanager
-def journal_ui(path: Path, *options: str) -> Iterator[str]:
-    """Run the command and yield its link. Its stderr goes to `ui.log`, next to the journal."""
-    command = [sys.executable, "-m", "journal", "ui", str(path), "--port=0", "--json", *options]
-    with (
-        path.with_name("ui.log").open("w") as log,
-        subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log) as process,
-    ):
-        assert process.stdout
-        try:
-            yield json.loads(process.stdout.readline())["url"]
-        finally:
-            process.terminate()
-        assert process.stdout.read() == b""
-
-
 @pytest.fixture
 def shop(tmp_path: Path) -> Iterator[Shop]:
     with ThreadPoolExecutor(1) as thread:  # The providers need an event loop, and Playwright occupies this thread's.
@@ -65,7 +57,7 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
 
 
 def test_mail_lost_in_a_crash_is_resent_and_arrives_once(page: Page, shop: Shop, tmp_path: Path) -> None:
-    with journal_ui(tmp_path / "journal", "--allow-writes", "--actor=ana") as link:
+    with journal_ui(tmp_path, "--allow-writes", "--actor=ana") as link:
         with shop.kill_at("mail-started"):
             shop.order("order-7")
         shop.finish()
@@ -94,7 +86,7 @@ def test_logs_pass_the_audit_after_an_effect_is_resolved(
     logger = json_logger(tmp_path / "service.log")
     receipts.leave_uncertain(logger)
     monkeypatch.setenv("JOURNAL_LOG", str(tmp_path / "operator.log"))
-    with journal_ui(tmp_path / "journal", "--allow-writes") as link:
+    with journal_ui(tmp_path, "--allow-writes") as link:
         page.goto(link)
         page.locator(".card", has_text="Stuck consumers").get_by_role("link", name="mail").click()
         page.get_by_label("It happened").check()
@@ -115,7 +107,7 @@ def test_logs_pass_the_audit_after_an_effect_is_resolved(
 def test_command_requires_its_token_and_does_not_leak_it(page: Page, orders: Journal, tmp_path: Path) -> None:
     sent = []
     page.on("request", lambda request: sent.append((request.url, request.headers)))
-    with journal_ui(tmp_path / "journal") as link:
+    with journal_ui(tmp_path) as link:
         url, token = link.split("#token=")
         assert url.startswith("http://127.0.0.1:")
         headers = {"Sec-Fetch-Site": "same-origin", "Cookie": f"journal-ui-{httpx.URL(url).port}=guess"}

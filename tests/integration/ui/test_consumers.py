@@ -290,10 +290,10 @@ def test_forms_refuse_another_origin_a_missing_reason_and_a_second_submission(tm
 
         check("consumer?name=receipts", action="park", position=1)
         check("parked?name=receipts", action="run-parked", event=1, position=to_nanoseconds(status_of(j).parked[0].at))
-        check('cursor?name="receipts"&to=2', action="move", position=1)
+        check("cursor?name=receipts&to=2", action="move", position=1)
 
         assert [each.action for each in status_of(j).actions] == ["park", "retry", "move"]
-        assert "has a new key runs for every event" in client.get('cursor?name="receipts"&to=0').text
+        assert "has a new key runs for every event" in client.get("cursor?name=receipts&to=0").text
         assert client.get("consumer?name=other").status_code == 404
 
 

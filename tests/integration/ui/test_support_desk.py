@@ -240,7 +240,7 @@ def test_preview_of_a_move_outside_the_log_is_a_bad_request(desk: Desk) -> None:
     desk.j.store.compact("order", event.position)
 
     for target, reason in ((999, f"Use a cursor from 0 to {desk.j.head()}"), (0, "is compacted through position 1")):
-        assert desk.open(f'cursor?name="shop"&to={target}') == 400
+        assert desk.open(f"cursor?name=shop&to={target}") == 400
         expect(desk.page.locator("#message")).to_contain_text(reason)
 
 
