@@ -137,3 +137,24 @@ def test_lone_number_is_a_code_unlike_an_id_a_time_or_an_amount(text: str, group
         fail_events(j, errors, is_permanent=True)
 
         assert len({effect.group for effect in j.admin.attention(failed=True)}) == groups
+
+
+@pytest.mark.parametrize(
+    "text,groups",
+    [
+        ("Card declined for order {}", 1),
+        ("Order #{} was declined", 1),
+        ("declined (order_id={})", 1),
+        ("No address for parcel {}", 1),
+        ("Can't pay ${0} or {0} EUR", 1),
+        ("Declined for order 123: HTTP {}", 5),
+        ("Can't charge the order: {} Error", 5),
+        ("No retry for status {}", 6),
+    ],
+)
+def test_number_of_an_order_does_not_split_a_group_even_if_it_looks_like_a_code(text: str, groups: int) -> None:
+    errors = {f"event-{number}": text.format(number) for number in (42, 123, 402, 503, 7, 98765)}
+    with journal.open(":memory:") as j:
+        fail_events(j, errors, is_permanent=True)
+
+        assert len({effect.group for effect in j.admin.attention(failed=True)}) == groups

@@ -29,6 +29,18 @@ _CODE: Final = re.compile(
 )
 """A status or error code. It may be all that distinguishes an expired API key from a declined card."""
 
+_NOT_A_CODE: Final = re.compile(
+    r"(?<![a-z])(?:account|booking|customer|id|invoice|item|order|row|tenant|ticket|user)"
+    r"(?: id| no\.| number)?[ #=]+\d+"
+    r"|\bfor (?!code|err|http|reason|response|result|smtp|status)[a-z]+ #?\d+"  # for parcel 402
+    r"|[$€£]\d+|\b\d+ (?:cents|eur|gbp|usd|ms|seconds|minutes)\b",
+    re.IGNORECASE,
+)
+"""A number that the words around it show to be an ID or an amount.
+
+Any other short number may be a code. It keeps its effects apart, because one resolution covers a whole group.
+"""
+
 _UNCONFIRMED: Final = "A retry failed permanently, but an earlier attempt may have succeeded"
 _FOUND: Final = "An attempt failed permanently, but the lookup found a result"
 _ERASED: Final = "the provider's error was erased"
@@ -93,5 +105,5 @@ def effect_group(name: str | None, cause: str, own: set[str]) -> str:
         cause = cause.replace(shown, original)
     error_type = re.split(r"\W", cause, maxsplit=1)[0]  # Masking would hide the digits in the name of a type.
     # A number in `own` counts only if something else marks it as a code.
-    codes = [code[0] for code in _CODE.finditer(cause) if code["lone"] not in own]
+    codes = [code[0] for code in _CODE.finditer(_NOT_A_CODE.sub("*", cause)) if code["lone"] not in own]
     return digest(encode((name, codes, error_type, mask_varying(cause, own)))).hex()[:10]
