@@ -11,11 +11,11 @@ import msgspec
 import journal
 from journal._backends.lmdb import owners
 from journal._base.format.records import FORMAT_VERSION, OwnerRow
-from journal._base.format.tables import IDENTITIES, STEPS, TAG_NEEDS, TAGS
+from journal._base.format.tables import CURSOR_ACTIONS, CURSORS, IDENTITIES, STEPS, TAG_NEEDS, TAGS
 from journal._engine.log import hooks
 from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain
 from tests.support.lmdb_files import read_rows
-from tests.support.stubs import START, RecordingLogger
+from tests.support.stubs import START, RecordingLogger, raising
 
 DATA = Path(__file__).parent / "data"
 GOLDEN = DATA / f"format-{FORMAT_VERSION}"
@@ -90,6 +90,27 @@ def replica_rows(directory: Path) -> dict[str, str]:
     return {key: value for key, value in hex_rows(directory).items() if key >= IDENTITIES.hex()}
 
 
+def cursor_rows(directory: Path) -> dict[str, str]:
+    """Let `recover` fail at the retry of a parked event, and then at a provider. Return its row and its actions."""
+
+    def intents(event: journal.Committed) -> list[journal.Intent]:
+        if event.op_id == "parked":
+            raise KeyError("address")
+        return [journal.Intent("charge", raising(journal.NotPerformed("503")), provider="payments")]
+
+    with patch("os.urandom", lambda size: bytes(range(size))):
+        j = journal.open(directory, create=True, clock=lambda: START, logger=RecordingLogger())
+        with j:
+            j.recover("payments", intents=intents)
+            position = j.append("orders", 1, op_id="parked").position
+            j.append("orders", 2, op_id="failing")
+            j.admin.park_event("payments", position, force=True, actor="ann", reason="no address")
+            j.admin.retry_consumer("payments", position=position, actor="ann", reason="fixed")
+            j.recover("payments", intents=intents)
+    tables = (CURSORS.hex(), CURSOR_ACTIONS.hex())
+    return {key: value for key, value in hex_rows(directory).items() if key.startswith(tables)}
+
+
 class Registered(msgspec.Struct, tag=True):
     name: str
 
@@ -138,3 +159,5 @@ if __name__ == "__main__":
         (DATA / "tag-rows.json").write_text(json.dumps(tag_rows(Path(name)), indent=1) + "\n")
     with tempfile.TemporaryDirectory() as name:
         (DATA / "gap-rows.json").write_text(json.dumps(gap_rows(Path(name)), indent=1) + "\n")
+    with tempfile.TemporaryDirectory() as name:
+        (DATA / "cursor-rows.json").write_text(json.dumps(cursor_rows(Path(name)), indent=1) + "\n")

@@ -28,6 +28,7 @@ from tests.support.golden import (
     REQUEST,
     TUPLE_KEY,
     build,
+    cursor_rows,
     erasure_rows,
     gap_rows,
     hex_rows,
@@ -104,6 +105,10 @@ def test_replica_writes_the_golden_rows(path: Path) -> None:
 
 def test_erasure_leaves_the_golden_rows(path: Path) -> None:
     assert erasure_rows(path) == json.loads((DATA / "erasure-rows.json").read_text())
+
+
+def test_failures_of_a_cursor_write_the_golden_rows(path: Path) -> None:
+    assert cursor_rows(path) == json.loads((DATA / "cursor-rows.json").read_text())
 
 
 def test_tag_writes_the_golden_rows(path: Path) -> None:
