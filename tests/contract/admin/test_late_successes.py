@@ -46,7 +46,7 @@ def test_effect_with_a_late_success_waits_for_an_operator(j: Journal, clock: Clo
     stopped = j.recover(0, intents=lambda _: order).stopped
 
     assert again.count == 0
-    assert stopped is not None
+    assert stopped.reason == "uncertain"
     assert "Resolve it as accepted" in str(stopped.error)
 
 

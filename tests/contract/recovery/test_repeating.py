@@ -207,7 +207,7 @@ def test_effect_in_doubt_waits_for_an_operator_once_its_key_has_expired(
         shop.cancel()
     clock.advance(25 * HOUR)
 
-    assert shop.work(calls=2) in ("uncertain", "unresolved")
+    assert shop.work(calls=2) == "uncertain"
 
     assert (bank.requests, shop.done) == (1, [])
     assert shop.j.admin.status().needs_operator

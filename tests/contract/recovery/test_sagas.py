@@ -223,7 +223,7 @@ def test_failure_after_a_timeout_waits_for_an_operator(agency: Agency, outcome: 
     agency.decline()
     time_out_first(agency)
 
-    assert [agency.stop_reason() for _ in range(3)] == ["unresolved"] * 3
+    assert [agency.stop_reason() for _ in range(3)] == ["unresolved", "uncertain", "uncertain"]
     assert agency.handled == []
     assert agency.admin.status().needs_operator
 
@@ -248,7 +248,7 @@ def test_uncertain_effect_with_a_handler_never_continues(agency: Agency) -> None
 
     assert agency.stop_reason() == "uncertain"
     agency.admin.resolve(key("charge"), Uncertain(), **BY)
-    assert agency.stop_reason() == "unresolved"
+    assert agency.stop_reason() == "uncertain"
 
     assert agency.requests == ["flight", "hotel", "charge"]
     (cursor,) = agency.admin.status().cursors

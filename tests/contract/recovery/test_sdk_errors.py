@@ -335,7 +335,7 @@ def test_status_is_not_read_without_repeat(shop: Shop, options: dict[str, Any]) 
 def test_declared_answer_does_not_overrule_a_lookup(shop: Shop) -> None:
     shop.charge_with(TimeoutError(), SoldOut(), reconcile=lambda: "ch_1")
 
-    assert (shop.work(calls=3).reason, shop.done) == ("unresolved", [])
+    assert (shop.work(calls=3).reason, shop.done) == ("uncertain", [])
 
 
 def test_declared_answer_does_not_overrule_an_expired_key(shop: Shop, clock: ManualClock) -> None:
@@ -347,7 +347,7 @@ def test_declared_answer_does_not_overrule_an_expired_key(shop: Shop, clock: Man
     shop.work()
     shop.options["run"] = answer_too_late
 
-    assert (shop.work(calls=2).reason, shop.done) == ("unresolved", [])
+    assert (shop.work(calls=2).reason, shop.done) == ("uncertain", [])
 
 
 @pytest.mark.parametrize("message", ["sold out", "x" * 5_000], ids=["short", "long"])

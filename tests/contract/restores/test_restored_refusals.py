@@ -128,7 +128,7 @@ def test_refusal_in_the_old_logs_is_neither_sent_again_nor_accepted(
     assert "effect_failed_in_doubt" not in shop.logs[0].read_text()
 
 
-@pytest.mark.parametrize("answer, stop_reason, refunds", [("ch_1", "unresolved", 0), (NotPerformed(), None, 1)])
+@pytest.mark.parametrize("answer, stop_reason, refunds", [("ch_1", "uncertain", 0), (NotPerformed(), None, 1)])
 def test_saga_continues_a_refusal_that_only_the_old_logs_show(
     shop: Shop, answer: object, stop_reason: str | None, refunds: int
 ) -> None:

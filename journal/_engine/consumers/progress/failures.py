@@ -11,7 +11,16 @@ from journal._base.codec.keys import encode_key
 from journal._base.format.packing import TIME_MAX
 from journal._base.format.records import ConsumerFailure, CursorRow
 from journal._base.primitives.requests import Context, Log
-from journal._base.support.marks import CHANGED, DISMISSED, HELD_BY_RESTORE, SHARED_KEY, UNHANDLED_REFUSAL, has_mark
+from journal._base.support.marks import (
+    BLOCKS_HANDLER,
+    CHANGED,
+    DISMISSED,
+    HELD_BY_RESTORE,
+    LATE_SUCCESS,
+    SHARED_KEY,
+    UNHANDLED_REFUSAL,
+    has_mark,
+)
 from journal._base.support.redaction import error_text, traceback_text
 from journal._base.support.times import to_due_datetime, to_nanoseconds
 from journal._engine.effects.requested_delays import delay_of
@@ -134,10 +143,9 @@ def _with_cause(ctx: Context, failure: ConsumerFailure, cause: Stop | Exception)
             return replace(failure, is_stuck=True, key=encode_key(cause.key), reason=KEY_OF_OTHER)
         if waits_for_restore(cause):  # A restore stops every provider, and says nothing about this one.
             return replace(failure, key=encode_key(cause.key), reason="restored")
-        reason = NEEDS_OUTCOME if _unresolved_reason(cause) == "uncertain" else cause.reason
         if _unresolved_reason(cause) in _FAILED_LOOKUPS:  # A failed lookup leaves the effect's record as it was.
             failure = replace(failure, error=getattr(error, "error", None) or "it didn't answer in time")
-        return replace(failure, key=encode_key(cause.key), reason=reason, provider=cause.provider)
+        return replace(failure, key=encode_key(cause.key), reason=_stored_reason(cause), provider=cause.provider)
 
     if error is None:
         return failure
@@ -147,6 +155,15 @@ def _with_cause(ctx: Context, failure: ConsumerFailure, cause: Stop | Exception)
     if is_refused_by_hold(cause):
         return replace(failure, reason="restored")
     return failure
+
+
+def _stored_reason(stop: Stop) -> str:
+    """Return the reason to store for a stop at an effect. A status tells by it which resolutions end the stop."""
+    if stop.error is not None and has_mark(stop.error, BLOCKS_HANDLER):
+        return NEEDS_OUTCOME
+    if stop.error is not None and has_mark(stop.error, LATE_SUCCESS):  # The effect's record may not be uncertain.
+        return "unresolved"
+    return stop.reason
 
 
 def waits_for_restore(cause: Stop | Exception) -> bool:
