@@ -397,6 +397,10 @@ class Store(Reader, Protocol):
         """Return whether this handle's last new work was refused for lack of space, or a local disk is full."""
         return False
 
+    def needs_upgrade(self) -> bool:
+        """Return whether an earlier release has stored the journal, and this one can't write to it as it is."""
+        return False
+
     def mirror_problem(self) -> str | None:
         """Return why the mirror of a local journal refuses writes or does not protect it, if that is so."""
         return None

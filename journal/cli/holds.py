@@ -7,13 +7,12 @@ from typing import Annotated
 
 import typer
 
-from journal._base.codec.text import format_key
-from journal._ops.reports.holds import Loss, describe_kind
+from journal._ops.reports.holds import Loss, row_of
 from journal.cli import change_options
 from journal.cli.arguments import AsJson, parse_name
 from journal.cli.location import JournalPath, shell_location
 from journal.cli.output import print_report
-from journal.cli.tables import Row, print_table
+from journal.cli.tables import print_table
 
 
 def release(
@@ -74,15 +73,4 @@ def describe_holds(count: int, path: str) -> str:
 
 def print_losses(losses: Iterable[Loss]) -> None:
     """Print a table of losses."""
-    print_table([_row_of(loss) for loss in losses])
-
-
-def _row_of(loss: Loss) -> Row:
-    name = format_key(str(loss["name"]))
-    return {
-        "held": name if loss["subject"] == "stream" else f"{name} (consumer)",
-        "lost": describe_kind(loss),
-        "op_id": loss["op_id"],
-        "sequence": loss["sequence"] or "",
-        "state": loss["state"],
-    }
+    print_table([row_of(loss) for loss in losses])

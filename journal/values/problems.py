@@ -51,6 +51,14 @@ class Problem(msgspec.Struct, _Response, frozen=True, repr_omit_defaults=True):
             - `slow`: `provider` isn't failing, but has more events than its slots can take.
             - `stopped`: the consumer has work but no process, and hasn't been in that state for five minutes yet.
             - `parked`, `queued`, `retry-failed`: an operator has parked the event, and may have asked for its retry.
+
+            The other problems concern:
+
+            - Effects: `uncertain-effect`, `continued-effect`, `hung-effect`, `duplicate-effect`, `permanent-failure`,
+              `failed-in-doubt`, `failed-in-a-row` and `unwanted-in-a-row`.
+            - A restore: `unconfirmed-restore`, `held`, `looking-up`, `logged-success` and `missing-effect`.
+            - Timers: `timer-failing`, `timer-held`, `timer-late` and `timer-queue`.
+            - Storage: `upgrade`, `full`, `mirror`, `outbox-waiting` and `outbox-refused`.
         summary: What is wrong, as a short sentence in English without a full stop. It includes the count.
         needs_operator: Whether someone has to act. Otherwise the problem is expected to end by itself, or is harmless.
         count: How many things have this cause. For a consumer, these are events, each of which blocks the later events
@@ -71,6 +79,7 @@ class Problem(msgspec.Struct, _Response, frozen=True, repr_omit_defaults=True):
         blocks_others: Whether it also blocks other streams than those of its own events.
         may_have_happened: Whether that event has an unfinished effect that may have happened.
         worker: The process that you may have to restart or whose log has the details, as `<host>:<process ID>`.
+        rows: A table of the first things that `count` counts, such as effects or lost requests, for people to read.
         advice: What to do, in English, with a line for each paragraph.
         remedies: The actions that you can take, starting with the most likely one.
     """
@@ -95,5 +104,6 @@ class Problem(msgspec.Struct, _Response, frozen=True, repr_omit_defaults=True):
     blocks_others: bool = False
     may_have_happened: bool = False
     worker: str | None = None
+    rows: tuple[dict[str, object], ...] = ()
     advice: str = ""
     remedies: tuple[Remedy, ...] = ()

@@ -8,9 +8,11 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from journal._base import storage
+from journal._base.codec.text import format_key
 from journal._base.format.tables import LOST_WORK, identity_key
 from journal._base.primitives.holds import hold_key
 from journal._engine.log.streams import read_epochs
+from journal._ops.reports.depth import THOROUGH
 from journal._ops.restore import lost_work
 from journal._ops.restore.lost_work import Holder
 from journal.values.admin import CursorStatus
@@ -18,8 +20,6 @@ from journal.values.admin import CursorStatus
 Loss = dict[str, str | int]
 """A result of `lost_work.describe_lacking`."""
 
-CHECKED_MAX: Final = 2_000
-"""The most losses that a short list compares with the journal. Any number of them may be back already."""
 RELEASE_WARNING: Final = "Its effects and timers then run, even if something that it has lost had cancelled them."
 
 _ACTIONS_ON_EVENTS: Final = ("park", "dismiss", "retry")
@@ -77,12 +77,12 @@ class LackingList(NamedTuple):
     is_cut: bool
 
 
-def list_lacking(store: storage.Store, limit: int | None) -> LackingList:
-    """Return what the held streams and consumers still lack. With a `limit`, the work is bounded too."""
-    checked = islice(lost_work.read_all(store), None if limit is None else CHECKED_MAX)
+def list_lacking(store: storage.Store, limit: int | None, checked_max: int | None = THOROUGH.losses) -> LackingList:
+    """Return what the held streams and consumers still lack, among the first `checked_max` losses."""
+    checked = islice(lost_work.read_all(store), checked_max)
     lacking = lost_work.describe_lacking(store, checked)
     losses = list(islice(lacking, limit))
-    has_unchecked = limit is not None and store.count(LOST_WORK) > CHECKED_MAX
+    has_unchecked = checked_max is not None and store.count(LOST_WORK) > checked_max
     return LackingList(losses, is_cut=has_unchecked or next(lacking, None) is not None)
 
 
@@ -103,6 +103,18 @@ def advice_for(loss: Loss) -> str:
 def describe_kind(loss: Loss) -> str:
     """Return the kind of a loss, with the consumer if it is an action on one of that consumer's events."""
     return f"{loss['kind']} for {loss['consumer']}" if loss["kind"] in _ACTIONS_ON_EVENTS else str(loss["kind"])
+
+
+def row_of(loss: Loss) -> dict[str, object]:
+    """Describe a loss as a row of a table."""
+    name = format_key(str(loss["name"]))
+    return {
+        "held": name if loss["subject"] == "stream" else f"{name} (consumer)",
+        "lost": describe_kind(loss),
+        "op_id": loss["op_id"],
+        "sequence": loss["sequence"] or "",
+        "state": loss["state"],
+    }
 
 
 def current_position(reader: storage.Reader, loss: Loss) -> int | None:

@@ -1,0 +1,164 @@
+"""The effects that are uncertain or hung, or have happened twice."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import Any, Final
+
+from journal._engine.effects import ledger
+from journal._ops.reports import details, labels
+from journal._ops.reports.effect_states import ADVICE, CONTINUED_ADVICE, state_of
+from journal._ops.reports.journal_problems.survey import CHECKED, IF_IT_HAPPENED, SEE_ALL, Survey, resolution, unlisted
+from journal.values.admin import Duplicate, EffectDetail, RunningEffect
+from journal.values.problems import Problem, Remedy
+
+_HUNG_ADVICE: Final = (
+    "Restart the process, so that the effect can't send anything more, and give its requests a timeout. "
+    "Then check with the provider whether the effect happened."
+)
+_RESENT_ADVICE: Final = "An effect that was sent again needs a new resolution. Your earlier check doesn't cover it."
+_RESOLUTIONS_OF_GROUPS: Final[dict[str | None, tuple[Any, str, str]]] = {
+    "proof-rejected": (
+        "accepted",
+        "result cannot be stored",
+        "If your code uses the result, replace null with its JSON",
+    ),
+    "found-after-restore": ("as-found", "checked the results", "Once you have checked them, accept the found results"),
+    "result-lost": (
+        "accepted",
+        "in the old logs",
+        "If your code uses their results, replace null with JSON of the return type, which each caller then gets",
+    ),
+    "attempt-lost": ("not-performed", CHECKED, "Only if the provider has no record of any of them, let them run again"),
+}
+"""By the reason in the effects' records: the outcome that a whole group is likely to have, its reason and purpose."""
+
+
+def collect(survey: Survey) -> Iterator[Problem]:
+    """Yield the problems of the effects that need an operator, or may need one."""
+    states = sorted(survey.uncertain, key=lambda state: state.record.key)
+    urgent = [state for state in states if not ledger.is_continued(state.record)]
+    continued = [state for state in states if ledger.is_continued(state.record)]
+    yield from _describe_uncertain(survey, urgent, is_continued=False)
+    yield from _describe_uncertain(survey, continued, is_continued=True)
+    for running in survey.facts.hung_effects:
+        yield _describe_hung(survey, running)
+    if count := survey.facts.duplicates:
+        listed = details.duplicates(survey.store)[: survey.depth.listed]
+        yield from map(_describe_duplicate, listed)
+        yield from unlisted("duplicate-effect", count - len(listed), "duplicate effects", needs_operator=True)
+
+
+def _describe_uncertain(survey: Survey, states: list[ledger.State], *, is_continued: bool) -> Iterator[Problem]:
+    """Yield a problem for each group of effects with one cause, and for each effect that needs its own resolution."""
+    reason = "continued-effect" if is_continued else "uncertain-effect"
+    noun = "Uncertain effects that block nothing" if is_continued else "Uncertain effects"
+    grouped = states[: survey.depth.continued if is_continued else survey.depth.uncertain]
+    is_cut = len(grouped) < len(states)
+    groups: defaultdict[object, list[EffectDetail]] = defaultdict(list)
+    for state in grouped:
+        effect = details.effect_detail(survey.store, state, survey.indexes)
+        groups[effect.record.key if _needs_own_resolution(effect) else (None, effect.group)].append(effect)
+
+    for effects in groups.values():
+        first, listed = effects[0], effects[: survey.depth.listed]
+        is_alone = _needs_own_resolution(first)
+        advice = [CONTINUED_ADVICE] if is_continued else [ADVICE[each] for each in sorted(set(map(state_of, effects)))]
+        if first.was_resent:
+            advice.append(_RESENT_ADVICE)
+        if len(listed) < len(effects):
+            advice.insert(0, SEE_ALL)
+        remedies = _resolve_attempt(first) if is_alone else _resolve_group(first, is_continued=is_continued)
+        yield Problem(
+            reason,
+            f"{noun} ({'at least ' if is_cut and not is_alone else ''}{len(effects):,})",
+            not is_continued,
+            len(effects),
+            is_lower_bound=is_cut and not is_alone,
+            error=first.cause,
+            key=first.record.key,
+            group=None if is_alone else first.group,
+            since=min(effect.record.last_at for effect in effects),
+            may_have_happened=first.may_have_happened,
+            rows=tuple(_row_of(survey, effect) for effect in listed),
+            advice="\n".join(advice),
+            remedies=(*(_retire(effect) for effect in effects if effect.silent_owner), *remedies),
+        )
+    yield from unlisted(reason, len(states) - len(grouped), noun.lower(), needs_operator=not is_continued)
+
+
+def _needs_own_resolution(effect: EffectDetail) -> bool:
+    """Return whether `journal resolve` leaves an effect out when it resolves the effect's group."""
+    return effect.was_resent or effect.is_found_after_failure
+
+
+def _row_of(survey: Survey, effect: EffectDetail) -> dict[str, object]:
+    state = state_of(effect)
+    if not effect.may_have_happened:
+        state += " (did not happen; no caller is left to repeat it)"
+    elif effect.was_resent:
+        state += " (sent again since it was resolved)"
+    return {"effect": labels.effect_label(survey.store, effect.record.key), "state": state, "key": effect.call}
+
+
+def _retire(effect: EffectDetail) -> Remedy:
+    return Remedy("retire_owner", "Once you are sure that the process has ended", {"owner": effect.silent_owner})
+
+
+def _resolve_attempt(effect: EffectDetail) -> Iterator[Remedy]:
+    """Yield a remedy for each possible outcome of an effect's latest attempt."""
+    key, position = effect.record.key, effect.record.position
+    if effect.is_found:
+        yield Remedy("describe_effect", "To see what the lookup found", {"key": key})
+        yield resolution(key, position, "as-found", "If that is a success of this effect, accept it")
+    else:
+        yield resolution(key, position, "accepted", IF_IT_HAPPENED)
+    if state_of(effect) not in ("result-lost", "proof-rejected"):  # Those have certainly succeeded.
+        yield resolution(key, position, "not-performed", "If no attempt succeeded, let it run again")
+
+
+def _resolve_group(first: EffectDetail, *, is_continued: bool) -> Iterator[Remedy]:
+    group = {"group": first.group}
+    if first.is_found:
+        yield Remedy("resolve_group", "To list the results that the lookups found", group | {"dry_run": True})
+    if likely := _RESOLUTIONS_OF_GROUPS.get(first.record.reason):
+        outcome, reason, purpose = likely
+        yield Remedy("resolve_group", purpose, group, reason, outcome)
+    yield Remedy("resolve_group", "To resolve this group, one effect at a time", group)
+    if is_continued:
+        purpose = "If they aren't worth checking, record that their outcome is unknown"
+        yield Remedy("resolve_group", purpose, group, "not worth checking", "uncertain")
+
+
+def _describe_hung(survey: Survey, running: RunningEffect) -> Problem:
+    # `resolve` refuses an effect that is still running, so only the next status can offer that.
+    effect = details.effect(survey.store, running.key, survey.now, survey.indexes)
+    history = Remedy("describe_effect", "To see the effect's history", {"key": running.key})
+    return Problem(
+        "hung-effect",
+        "An effect is hung",
+        True,
+        key=running.key,
+        since=running.started_at,
+        may_have_happened=True,
+        worker=running.worker,
+        advice=_HUNG_ADVICE,
+        remedies=(_retire(effect), history) if effect and effect.silent_owner else (history,),
+    )
+
+
+def _describe_duplicate(duplicate: Duplicate) -> Problem:
+    record = duplicate.effect.record
+    summary = "An effect has happened twice"
+    listing = Remedy("describe_effect", "To see the result of each attempt", {"key": record.key})
+    purpose = "Undo the extra success at the provider, for example by a refund. Then acknowledge it"
+    remedy = Remedy("acknowledge", purpose, {"key": record.key, "expected_position": duplicate.position}, "undone")
+    if state_of(duplicate.effect) == "handled":
+        summary = "An effect succeeded after it was compensated"
+    elif record.phase == "failed":
+        summary = "An effect succeeded after it was recorded as failed"
+        purpose = "If its event was dismissed, check whether to undo the effect. To record the success"
+        arguments = {"key": record.key, "expected_position": record.position, "result": duplicate.result}
+        remedy = Remedy("resolve", purpose, arguments, "succeeded late", "accepted")
+    return Problem("duplicate-effect", summary, True, key=record.key, since=duplicate.at, remedies=(listing, remedy))

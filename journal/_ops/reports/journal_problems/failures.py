@@ -1,0 +1,130 @@
+"""Permanent failures, and the kinds of effect that keep failing or keep being unwanted."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import Final
+
+from journal._base.codec.text import format_second, one_line, truncate
+from journal._base.format.records import FAILED
+from journal._base.storage import prefix_end
+from journal._engine.effects import ledger
+from journal._engine.effects.after_restore import logged_effects
+from journal._ops.reports import details, labels
+from journal._ops.reports.effect_states import ADVICE, state_of
+from journal._ops.reports.journal_problems.survey import IF_IT_HAPPENED, SEE_ALL, Survey, resolution, unlisted
+from journal._ops.reports.outages import is_in_outage
+from journal._ops.reports.permanent_failures import IN_DOUBT_ADVICE, REPEATED_ADVICE, UNWANTED_ADVICE, find_failures
+from journal._ops.reports.waiting import failures_max
+from journal.values.admin import EffectDetail
+from journal.values.problems import Problem, Remedy
+
+_LISTED_MAX: Final = 3
+"""Most permanent failures, such as declined cards, don't need an operator."""
+_ERROR_CHARS_MAX: Final = 160
+"""Enough to recognize an error in a list. `journal show` prints all of it."""
+_LOST_SUCCESS: Final = "The old logs show that it succeeded later, but a restore has lost that record."
+
+
+def collect(survey: Survey) -> Iterator[Problem]:
+    """Yield the problems of the effects that won't be tried again."""
+    facts = survey.facts
+    for name, error in facts.latest_errors.items():
+        summary = f"{name!r} failed ten times in a row"
+        yield Problem(
+            "failed-in-a-row", summary, True, error=error, advice=f"That is the latest error. {REPEATED_ADVICE}"
+        )
+    for name, groups in details.unwanted_groups(survey.store, facts.unwanted_in_a_row).items():
+        remedies = tuple(_resend_unwanted(name, groups))
+        yield Problem(
+            "unwanted-in-a-row", f"{name!r} was unwanted ten times in a row", advice=UNWANTED_ADVICE, remedies=remedies
+        )
+    yield from _describe_permanent(survey)
+
+
+def _resend_unwanted(name: str, groups: list[str]) -> Iterator[Remedy]:
+    if not groups:
+        yield Remedy("effects", f"To find the effects of {name!r}")
+    for group in groups:
+        purpose = f"To list the unwanted effects of {name!r}, and then resend them"
+        yield Remedy("resolve_group", purpose, {"group": group, "failed": True, "dry_run": True})
+        yield Remedy(
+            "resolve_group", purpose, {"group": group, "failed": True, "resend": True}, "fixed", "not-performed"
+        )
+
+
+def _describe_permanent(survey: Survey) -> Iterator[Problem]:
+    is_complete = survey.depth.listed is None
+    searched = None if is_complete else survey.depth.failed or failures_max(survey.store)
+    found = find_failures(survey.store, survey.indexes, searched)
+    is_cut = searched is not None and any(found) and _has_more_failures(survey, searched)
+
+    limit = None if is_complete else _LISTED_MAX
+    in_doubt = found.in_doubt[:limit]
+    yield from (_describe_in_doubt(survey, state) for state in in_doubt)
+    noun = "failures in doubt"
+    yield from unlisted("failed-in-doubt", len(found.in_doubt) - len(in_doubt), noun, needs_operator=False)
+
+    by_consumer = defaultdict(list)
+    for state in found.of_consumers:
+        by_consumer[state.record.consumer].append(state)
+    for name, states in sorted(by_consumer.items()):
+        effects = [details.effect_detail(survey.store, state, survey.indexes) for state in states[:limit]]
+        advice = [ADVICE[each] for each in sorted(set(map(state_of, effects)))]
+        purpose = "To see an effect's history, and how to resend it"
+        yield Problem(
+            "permanent-failure",
+            f"Permanent failures ({'at least ' if is_cut else ''}{len(states):,}, not retried)",
+            count=len(states),
+            is_lower_bound=is_cut,
+            consumer=name or None,
+            error=effects[0].cause,
+            key=effects[0].record.key,
+            rows=tuple(_row_of(survey, effect) for effect in effects),
+            advice="\n".join([SEE_ALL, *advice] if is_cut or len(effects) < len(states) else advice),
+            remedies=tuple(Remedy("describe_effect", purpose, {"key": effect.record.key}) for effect in effects),
+        )
+
+
+def _has_more_failures(survey: Survey, count: int) -> bool:
+    prefix = ledger.phase_prefix(FAILED)
+    (failed,) = survey.store.locate([(prefix, prefix_end(prefix))], count + 1)
+    return len(failed) > count
+
+
+def _row_of(survey: Survey, effect: EffectDetail) -> dict[str, object]:
+    record = effect.record
+    error = truncate(one_line(effect.cause or ""), _ERROR_CHARS_MAX)
+    if logged_effects.has_lost_success(survey.store, record.key):
+        error += f". {_LOST_SUCCESS}"
+    label = labels.effect_label(survey.store, record.key)
+    return {"effect": label, "failed": f"{format_second(record.last_at)} UTC", "group": effect.group, "error": error}
+
+
+def _describe_in_doubt(survey: Survey, state: ledger.State) -> Problem:
+    failure, consumer = ledger.event_of(state), state.record.consumer
+    advice = [IN_DOUBT_ADVICE]
+    if logged_effects.has_lost_success(survey.store, failure.key):
+        advice.append(_LOST_SUCCESS)
+    remedies = [resolution(failure.key, failure.position, "accepted", IF_IT_HAPPENED)]
+    if any(cursor.name == consumer and is_in_outage(cursor) for cursor in survey.facts.cursors):
+        advice.append("If it didn't happen, leave it until the consumer's outage has ended.")
+    elif consumer:
+        purpose = "If it didn't happen, or you have undone it, dismiss its event"
+        event = {"name": consumer, "position": state.record.event_position}
+        remedies.append(Remedy("dismiss_event", purpose, event, "obsolete"))
+    else:
+        purpose = "If it didn't happen, record that. The next call with its key will then run it again"
+        remedies.append(resolution(failure.key, failure.position, "not-performed", purpose))
+    return Problem(
+        "failed-in-doubt",
+        "A failed effect may have happened",
+        consumer=consumer or None,
+        error=failure.error,
+        key=failure.key,
+        since=failure.at,
+        may_have_happened=True,
+        advice="\n".join(advice),
+        remedies=tuple(remedies),
+    )

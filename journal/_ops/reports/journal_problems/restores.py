@@ -1,0 +1,190 @@
+"""How far a restore has come, and what to do next."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import Final
+
+from journal._base.codec.keys import decode_key, keys_with_text
+from journal._base.codec.text import format_key, format_second
+from journal._engine.consumers.progress import deferred
+from journal._engine.consumers.repairs import cursor_actions
+from journal._engine.log.cursors import read_row
+from journal._engine.log.outbox import count_awaiting_release
+from journal._ops.reports import holds, missing_effects
+from journal._ops.reports.holds import LackingList, Loss
+from journal._ops.reports.journal_problems.survey import CHECKED, SEE_ALL, Survey
+from journal._ops.reports.restore_steps import RESTORE_STEPS
+from journal._ops.retention.history import read_outcomes
+from journal.values.problems import Problem, Remedy
+
+_UNCONFIRMED_ADVICE: Final = (
+    "All effects and timers are blocked until you confirm the restore.",
+    (
+        "The journal is a restored copy, and may have lost its latest records. You need your service's logs since the "
+        "backup, because an effect without a reconcile function will run again unless those old logs name it."
+    ),
+    "To finish the restore:",
+    *(f"{number}. {step}" for number, step in enumerate(RESTORE_STEPS, start=1)),
+)
+_CONFIRM: Final = Remedy(
+    "confirm_restored",
+    "To confirm it, pass all the old log files. Add --dry-run to see first what would be held",
+    {"logs": "old/*"},
+    "restored",
+)
+_PASS_LOGGED: Final = Remedy(
+    "confirm_restored",
+    "To resolve those effects together, first let the consumers and recover() continue past them. "
+    "That doesn't work if intents is a generator, whose effects you have to resolve as they come up. "
+    "Do so only if no new event has the ID of a lost one, and no effect needs a lost result",
+    {"pass_logged": True},
+    "in the old logs",
+)
+_RELEASE_COMPLETE: Final = Remedy(
+    "release", "To release each stream whose lost requests are all back", {}, "resubmitted"
+)
+_ACKNOWLEDGE: Final = Remedy(
+    "acknowledge_lost", "Then acknowledge them all, or replace --lost with the key of one effect", {}, CHECKED
+)
+
+
+def collect(survey: Survey) -> Iterator[Problem]:
+    """Yield the problems that a restore has left."""
+    facts = survey.facts
+    if facts.restore:
+        advice = "\n".join(_UNCONFIRMED_ADVICE)
+        since = facts.restore.at
+        yield Problem(
+            "unconfirmed-restore", "Unconfirmed restore", True, since=since, advice=advice, remedies=(_CONFIRM,)
+        )
+    if facts.held_streams:
+        yield _describe_holds(survey)
+    if facts.look_up_until:
+        advice = f"Until {format_second(facts.look_up_until)} UTC, new effects are looked up before they run."
+        yield Problem("looking-up", "The journal was restored", advice=advice)
+    if facts.can_pass_logged:
+        summary = "Consumers stop at each effect that the old logs show as succeeded"
+        yield Problem("logged-success", summary, True, remedies=(_PASS_LOGGED,))
+    if facts.missing_effects:
+        yield _describe_missing(survey)
+
+
+def _describe_holds(survey: Survey) -> Problem:
+    lacking = holds.list_lacking(survey.store, survey.depth.listed, survey.depth.losses)
+    remedies = [remedy for loss in lacking.losses for remedy in _repeat(survey, loss)]
+    if not survey.facts.restore:  # After another restore, nothing can be released until that is confirmed too.
+        remedies += [_RELEASE_COMPLETE, *(_release(loss) for loss in lacking.losses if loss["state"] != "missing")]
+    return Problem(
+        "held",
+        f"Held after the restore ({survey.facts.held_streams:,})",
+        True,
+        survey.facts.held_streams,
+        rows=tuple(map(holds.row_of, lacking.losses)),
+        advice="\n".join(_advise_on_holds(survey, lacking)),
+        remedies=tuple(remedies),
+    )
+
+
+def _advise_on_holds(survey: Survey, lacking: LackingList) -> Iterator[str]:
+    losses, is_cut = lacking
+    if is_cut and losses:
+        yield "Only the oldest losses are listed. `journal status --full` shows all that is still lost."
+    elif is_cut:
+        yield f"The oldest {survey.depth.losses:,} lost requests are back. `journal status --full` checks the others."
+    elif not losses:
+        yield "All lost requests are back."
+    if complete := holds.complete_streams(survey.store, lacking):
+        names = [format_key(name) for name in complete[: survey.depth.listed]]
+        if len(names) < len(complete):
+            names.append(f"and {len(complete) - len(names):,} more")
+        yield f"These streams have all their lost requests back, and only wait for their release: {', '.join(names)}"
+    yield from dict.fromkeys(map(holds.advice_for, losses))
+    if waiting := count_awaiting_release(survey.store):
+        yield f"Enqueued events that will be appended when their streams are released: {waiting:,}."
+    if any(loss["state"] == "missing" for loss in losses):
+        yield (
+            "If you can't resubmit a request, add its stream's name to the release, or --give-up for all such streams. "
+            "Their effects and timers then run, even if a lost request had cancelled them."
+        )
+
+
+def _release(loss: Loss) -> Remedy:
+    names = {"consumers" if loss["subject"] == "consumer" else "streams": [loss["name"]]}
+    return Remedy("release", "Release each of these by name, once you have dealt with it", names, "checked")
+
+
+def _repeat(survey: Survey, loss: Loss) -> Iterator[Remedy]:
+    """Yield the actions that repeat a lost decision, if it can be repeated exactly and without further checks."""
+    name = str(loss["name"])
+    match loss["kind"]:
+        case "park" | "dismiss":
+            yield from _set_aside_again(survey, loss)
+        case "pause":
+            yield _again("pause", name=name)
+        case "erasure":
+            yield _again("erase_stream", stream=name)
+        case "erasure of an effect":
+            # The logs don't tell a tuple from a string that looks like it, and erasing the wrong key can't be undone.
+            keys = [decode_key(key) for key in keys_with_text(name) if _has_records(survey, key)]
+            if len(keys) == 1:
+                yield _again("erase_effect", key=keys[0])
+        case "timer cancellation":
+            yield _again("cancel_timer", stream=name, op_id=loss["op_id"])
+
+
+def _again(action: str, **arguments: object) -> Remedy:
+    return Remedy(action, "To repeat the lost decisions, in this order", arguments, "lost in the restore")
+
+
+def _has_records(survey: Survey, key: bytes) -> bool:
+    return any(read_outcomes(survey.store, kind, key) for kind in ("effect", "step"))
+
+
+def _set_aside_again(survey: Survey, loss: Loss) -> Iterator[Remedy]:
+    """Yield the actions that are still needed to park or dismiss an event again."""
+    name = str(loss["consumer"])
+    position = holds.current_position(survey.store, loss)
+    row = read_row(survey.store, name)
+    if position is None or row is None:
+        return
+    index = cursor_actions.read_index(survey.store, name, survey.indexes)
+    is_passed = position in index.passed or deferred.has_passed(survey.store, name, row, position)
+    is_dismissed = position in index.passed and position not in index.parked
+
+    # `journal dismiss --force` could do both steps. But an event's lost parking can be listed after its lost dismissal,
+    # and would then undo it. Offering both steps here puts them in order, because a command is only printed once.
+    if not is_passed:
+        yield _again("park_event", name=name, position=position, force=True)
+    if loss["kind"] == "dismiss" and not is_dismissed:
+        yield _again("dismiss_event", name=name, position=position)
+
+
+def _describe_missing(survey: Survey) -> Problem:
+    facts = survey.facts
+    missing = islice(missing_effects.read_missing(survey.store), survey.depth.listed)
+    rows = tuple(_missing_row(missing_effects.describe(survey.store, effect)) for effect in missing)
+    remedies: tuple[Remedy, ...] = ()
+    if facts.held_streams or facts.restore:
+        advice = "Consumers may still redo these effects. Check again before you undo any of them."
+    elif facts.catching_up:
+        names = ", ".join(map(repr, facts.catching_up[: survey.depth.listed]))
+        advice = f"Consumers may still redo these effects. Before you undo any, let {names} catch up."
+    else:
+        advice = (
+            "The old logs show that these effects may have happened. Repeat their requests if you can, and check "
+            "again. If an effect is still missing, undo it at the provider or decide to keep it."
+        )
+        remedies = (_ACKNOWLEDGE,)
+    count = facts.missing_effects
+    if len(rows) < count:
+        advice = f"{SEE_ALL}\n{advice}"
+    summary = f"Missing since the restore ({count:,})"
+    return Problem("missing-effect", summary, True, count, rows=rows, advice=advice, remedies=remedies)
+
+
+def _missing_row(effect: dict[str, str]) -> dict[str, object]:
+    is_tuple = len(keys_with_text(effect["key"])) > 1
+    key = effect["key"] if is_tuple else format_key(effect["key"])
+    return {"outcome": effect["outcome"], "idempotency key": effect["idempotency_key"], "effect": key}

@@ -1,0 +1,46 @@
+"""What the collectors of one status share."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import msgspec
+
+from journal._base.storage import Store
+from journal._engine.consumers.repairs.cursor_actions import Indexes
+from journal._engine.effects import ledger
+from journal._ops.reports.depth import Depth
+from journal.values.admin import Status
+from journal.values.problems import Problem, Remedy
+
+CHECKED: Final = "checked the provider"
+"""The suggested reason for a resolution."""
+IF_IT_HAPPENED: Final = "If it happened (replace null with the result's JSON if your code uses it)"
+SEE_ALL: Final = "`journal status --full` lists all of them."
+
+
+class Survey(msgspec.Struct, frozen=True):
+    """The input of a collector.
+
+    Attributes:
+        facts: The status, which doesn't have its problems yet.
+        uncertain: The effects that `facts.uncertain` counts.
+    """
+
+    store: Store
+    now: int
+    indexes: Indexes
+    depth: Depth
+    facts: Status
+    uncertain: list[ledger.State]
+
+
+def resolution(key: Any, position: int, outcome: Any, purpose: str) -> Remedy:
+    """Return a remedy that records the outcome of one attempt, and is refused if the effect was sent again since."""
+    return Remedy("resolve", purpose, {"key": key, "expected_position": position}, CHECKED, outcome)
+
+
+def unlisted(reason: str, count: int, noun: str, *, needs_operator: bool) -> list[Problem]:
+    """Return a problem for the things that a status only counts, if there are any."""
+    summary = f"Further {noun} that aren't described here ({count:,})"
+    return [Problem(reason, summary, needs_operator, count, advice=SEE_ALL)] if count > 0 else []
