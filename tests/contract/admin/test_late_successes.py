@@ -11,7 +11,7 @@ from tests.support.incident import report_success_late
 from tests.support.journals import leave_failed, leave_open
 from tests.support.operators import BY
 from tests.support.stubs import Clock, Stub, unused
-from tests.support.threads import BackgroundCall, BlockingStub
+from tests.support.threads import BackgroundCall, BlockingStub, wait_until
 
 
 @contextlib.contextmanager
@@ -48,6 +48,16 @@ def test_effect_with_a_late_success_waits_for_an_operator(j: Journal, clock: Clo
     assert again.count == 0
     assert stopped.reason == "uncertain"
     assert "Resolve it as accepted" in str(stopped.error)
+
+
+def test_consumer_at_a_late_success_is_not_reported_as_resolved(j: Journal, clock: Clock) -> None:
+    with slow_charge(j, clock):
+        j.append("orders", {}, op_id="7")
+    charge = Intent("charge", unused(), idempotent=False)
+
+    with j.consumer("orders", intents=lambda _: [charge], start="beginning"):
+        wait_until(lambda: any(each.reason for each in j.admin.consumers()))
+        assert j.admin.consumers()[0].reason == "unresolved"
 
 
 def test_lookup_cannot_deny_a_late_success(j: Journal) -> None:

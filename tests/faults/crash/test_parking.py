@@ -168,4 +168,6 @@ def test_retry_that_kills_its_process_is_given_up(processes: Processes, tmp_path
         processes.start(crash_at_poison, location)
 
         j.wait_for_cursor("orders", j.append("orders", 1, op_id="next").position)
-        assert [each.action for each in admin.status().cursors[0].parked] == ["failed"]
+        (parked,) = admin.status().cursors[0].parked
+        assert parked.action == "failed"
+        assert "has died 3 times" in parked.error

@@ -127,6 +127,7 @@ def test_resend_fails_after_three_crashes_although_other_streams_make_progress(
         return [each.action for each in admin.status().cursors[0].parked] == ["failed"]
 
     wait_until(is_given_up)
+    assert "has died 3 times" in admin.status().cursors[0].parked[0].error
     wait_for_event(j, append(j, "bob/refund"))
     assert "eve/refund" not in payments.sent()
 
