@@ -16,6 +16,8 @@ from tests.faults.simulation.simulation import Simulation
 
 DELAY_SECONDS_MAX: Final = 0.5
 """How long a healthy order may wait in all without a reason."""
+TIMER_SECONDS: Final = 0.1
+"""The consumer may notice this much later that a request has become slow."""
 BESIDE_FAILING: Final = "healthy orders served while another provider was failing"
 BESIDE_HANGING: Final = "healthy orders served while as many requests hung as there are workers"
 BESIDE_SLOW: Final = "healthy orders served while as many requests were slow to succeed"
@@ -63,4 +65,4 @@ class Delays:
         starts = sorted(request.started_at for request in self._traffic.running.values() if not request.was_foreseen)
         if len(starts) < self._concurrency:
             return 0
-        return max(0, starts[-self._concurrency] + SLOW_SECONDS - self._sim.monotonic())
+        return max(0, starts[-self._concurrency] + SLOW_SECONDS + TIMER_SECONDS - self._sim.monotonic())

@@ -75,6 +75,11 @@ class Order(NamedTuple):
     is_healthy_tenant: bool = False
     is_split: bool = False
 
+    @property
+    def has_failing_texts(self) -> bool:
+        """Whether its payment waits behind texts that fail. Slow texts are sent in the end."""
+        return self.steps[0].continues and self.steps[0].trouble != "is slow"
+
 
 class Plan:
     """Has up to 50 providers, of which all but three have trouble throughout.
@@ -99,7 +104,7 @@ class Plan:
         self.orders.sort(key=lambda order: order.arrives_at)
         all_steps = [step for order in self.orders for step in order.steps]
         self.has_slow_requests = any(step.trouble in ("hangs", "is slow") for step in all_steps)
-        has_dependents = any(order.is_healthy_tenant or order.steps[0].continues for order in self.orders)
+        has_dependents = any(order.is_healthy_tenant or order.has_failing_texts for order in self.orders)
         self.is_comparable = has_dependents and (self.failing == 1 or not self.has_slow_requests)
 
     def _add_failing(self, provider: str) -> None:

@@ -9,13 +9,15 @@ from __future__ import annotations
 from statistics import median
 from typing import Final, NamedTuple
 
-from tests.faults.simulation.outages.plans import END_SECONDS, Plan
+from tests.faults.simulation.outages.plans import END_SECONDS, Order, Plan
 from tests.faults.simulation.outages.traffic import Traffic
 from tests.faults.simulation.simulation import Simulation
 
 WAIT_FACTOR_MAX: Final = 2
 SPARE_WAIT_SECONDS: Final = 1
 """Backoffs and probes are random, so the healthy tenants may wait that many times as long, and this much longer."""
+BACKLOG_SECONDS: Final = 1
+"""A burst of failures in the first backlog can open the provider's breaker, whose pause doesn't count as a wait."""
 COMPARED_TENANTS: Final = "histories in which a failing provider's healthy tenants hardly waited without names"
 COMPARED_TEXTS: Final = "orders completed past a failed text, in the histories without names"
 
@@ -37,9 +39,13 @@ def measure(plan: Plan, traffic: Traffic) -> Service:
     """Return the service so far."""
     completed_at = traffic.completed_at
     tenants = (order for order in plan.orders if order.is_healthy_tenant)
-    waits = [min(completed_at.get(order.stream, END_SECONDS), END_SECONDS) - order.arrives_at for order in tenants]
-    passed_texts = sum(order.steps[0].continues and order.stream in completed_at for order in plan.orders)
+    waits = [_wait_of(order, completed_at.get(order.stream, END_SECONDS)) for order in tenants]
+    passed_texts = sum(order.has_failing_texts and order.stream in completed_at for order in plan.orders)
     return Service(median(waits or [0]), passed_texts)
+
+
+def _wait_of(order: Order, completed_at: float) -> float:
+    return max(0, min(completed_at, END_SECONDS) - (order.arrives_at or BACKLOG_SECONDS))
 
 
 def compare(sim: Simulation, named: Service, unnamed: Service) -> None:
