@@ -9,7 +9,7 @@ from journal._base.format import packing, records
 from journal._base.format.records import StoredEffectEvent
 from journal._base.format.tables import UNRESOLVED, index_keys
 from journal._base.storage import Reader, Row
-from journal._engine.consumers.progress.deferred import has_passed
+from journal._engine.consumers.progress.deferred import unpassed
 from journal._engine.consumers.repairs.cursor_actions import Indexes, is_dismissed
 from journal._engine.consumers.repairs.resolutions import cursor_of, is_event_wanted, readable_events
 from journal._engine.effects import ledger
@@ -49,16 +49,16 @@ def cursors_of(cursors: Iterable[SavedCursor], stream: str) -> list[SavedCursor]
     return [saved for saved in cursors if saved.stream in (stream, None)]
 
 
-def check_passed(reader: Reader, cursors: Iterable[SavedCursor], stream: str, position: int) -> None:
-    """Raise `InvalidCompactionError` if the reader of a saved cursor has not passed a stream's event at `position`.
+def check_passed(reader: Reader, cursors: Iterable[SavedCursor], stream: str, positions: list[int]) -> None:
+    """Raise `InvalidCompactionError` unless the reader of each saved cursor has passed a stream's given events.
 
-    That is enough to erase the event or to reset its stream, because readers then leave it out. To compact it, the
+    That is enough to erase an event or to reset its stream, because readers then leave it out. To compact it, the
     cursor itself must have passed it. A reader that starts at the cursor would otherwise miss the event, and fail.
     """
     for saved in cursors_of(cursors, stream):
         row = read_row(reader, saved.name)
-        if row is not None and not has_passed(reader, saved.name, row, position):
-            raise InvalidCompactionError(stream, describe_unread(saved, position), saved.name)
+        if row is not None and (unread := unpassed(reader, saved.name, row, positions)):
+            raise InvalidCompactionError(stream, describe_unread(saved, min(unread)), saved.name)
 
 
 def describe_unread(saved: SavedCursor, position: int) -> str:

@@ -13,6 +13,7 @@ import journal
 from journal import Accepted, AlreadyCommitted, Committed, Intent, Journal, Key, NotPerformed, Uncertain
 from journal._base.format.packing import pack_u64
 from journal._base.format.tables import REFUSED
+from journal._engine.effects import reading as effect_reading
 from journal._ops.retention import erasure
 from journal.admin import Admin
 from journal.errors import EffectConflictError, EffectPrunedError, InvalidCompactionError
@@ -22,6 +23,7 @@ from tests.support.outbox import stored_entry
 from tests.support.postgres import sql
 from tests.support.races import Races
 from tests.support.rows import commit
+from tests.support.small_pages import NAMES
 from tests.support.stubs import Clock, RecordingLogger, Stub
 from tests.support.threads import BackgroundCall, wait_until
 
@@ -116,6 +118,37 @@ def test_content_that_is_still_needed_is_not_erased(j: Journal, admin: Admin) ->
         admin.erase_stream("bob", **BY)
 
     assert list(j.store.log()) == before
+
+
+def test_cursor_in_the_middle_of_a_stream_stops_the_erasure_at_its_first_unread_event(j: Journal, admin: Admin) -> None:
+    first, second, _ = (j.append("bob", MARKER, op_id=op_id) for op_id in "abc")
+    j.save_cursor("reader", first.position)
+
+    with pytest.raises(InvalidCompactionError, match=rf"position {second.position}\."):
+        admin.erase_stream("bob", **BY)
+
+
+@pytest.mark.usefixtures("small_pages")
+def test_event_with_several_pages_of_effects_and_steps_is_erased_whole(j: Journal, admin: Admin) -> None:
+    event = j.append("bob", MARKER, op_id="1")
+    for name in NAMES:
+        accept(j, event.effect_key(name), MARKER)
+        j.step(event.effect_key(f"quote-{name}"), lambda: MARKER)
+
+    admin.erase_stream("bob", **BY)
+
+    assert MARKER not in repr(list(j.store.log()))
+
+
+def test_effect_that_is_pruned_during_the_erasure_is_not_taken_for_corrupt(
+    j: Journal, admin: Admin, races: Races
+) -> None:
+    accept(j, j.append("bob", MARKER, op_id="1").effect_key("mail"), MARKER)
+    races.after(effect_reading, "read_effects", lambda: j.store.prune_effects(older_than=timedelta(0)))
+
+    admin.erase_stream("bob", **BY)
+
+    assert MARKER not in repr(list(j.store.log()))
 
 
 def test_effect_that_runs_again_during_its_erasure_is_kept(j: Journal, admin: Admin, races: Races) -> None:

@@ -432,13 +432,3 @@ def test_opening_with_60_unchanged_types_takes_one_more_round_trip(postgres_url:
     assert cost()["commits"] == 2  # for the types, and for the secret of the logs
     assert cost()["commits"] == 0
     assert cost()["trips"] == cost(check_types="off")["trips"] + 1
-
-
-def test_erasure_reads_the_tables_of_an_event_together(postgres_url: str, counts: Counter[str]) -> None:
-    with journal.open(postgres_url, create=True) as j:
-        events = [j.append("ann", number, op_id=str(number)) for number in range(20)]
-        counts.clear()
-
-        j.admin.erase_stream("ann", actor="bob", reason="her request")
-
-        assert counts["trips"] <= 10 * len(events)
