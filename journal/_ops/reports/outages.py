@@ -1,38 +1,36 @@
-"""The account of an outage, which `journal status`, the web interface and the metrics share.
-
-It names the provider, gives one total of the streams that wait for it, and says what an operator has to do.
-"""
+"""The providers that are failing or slow: what waits for each, and who has to act."""
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import Final
-
-from msgspec.structs import replace
 
 from journal._base import storage
 from journal._base.codec.keys import encode_key
 from journal._base.codec.text import format_count
-from journal._base.format.records import CircuitRow, FailedRow, StoredEffectEvent
+from journal._base.format.records import CircuitRow, FailedRow
+from journal._base.support.times import to_datetime
 from journal._engine.consumers.progress import deferred
 from journal._engine.consumers.progress.failures import NEEDS_OUTCOME
 from journal._engine.effects import ledger
 from journal._engine.log.cursors import read_row
-from journal._ops.reports.waiting import WaitingRows
+from journal._engine.log.metadata import stored_at
+from journal._ops import checks
+from journal._ops.reports.cursor_advice import join_paragraphs
+from journal._ops.reports.cursor_facts import STUCK_SECONDS, CursorFacts
 from journal.errors import StoredKey
 from journal.values.admin import CursorStatus, Outage
+from journal.values.problems import Problem, Remedy
 
 _LISTED_MAX: Final = 10
 _FAILURES_MIN: Final = 2
-"""In a partial outage, each success closes the circuit, so the failed events have to show it. One alone doesn't."""
-_RETRIED_REASONS: Final = ("failed", "unresolved")
+"""In a partial outage, each success closes the circuit, so the failed tries have to show it. One alone doesn't."""
+RETRIED_REASONS: Final = ("failed", "unresolved")
 """The stops that end by themselves once the provider is back."""
 
-_WAIT_ADVICE: Final = (
-    "There is nothing to do here about the outage. Fix the provider or wait for it, and the consumer will catch up by "
-    "itself."
-)
+_WAIT_ADVICE: Final = "Once the provider is back, the consumer will catch up by itself."
+_LONG_OUTAGE_ADVICE: Final = f"The outage has gone on for a while, so someone has to fix the provider. {_WAIT_ADVICE}"
 _SLOW_ADVICE: Final = (
     "Each provider gets at most as many calls at once as the consumer's concurrency. If the queue for a slow one keeps "
     "growing, speed up its calls or raise concurrency."
@@ -53,115 +51,147 @@ _MAY_BE_EVENTS: Final = (
 class Outages:
     """Works out one consumer's outages from its saved circuits and its first failed events.
 
-    `status` must have the counts of `waiting`. `to_resolve` has the events whose effects only an operator can settle.
+    Attributes:
+        listed: The value of `CursorStatus.outages`.
+        unlisted: The number of further providers that have an outage.
+        widespread: The providers that fail for several streams, so that passing any one event won't help.
     """
 
-    def __init__(self, status: CursorStatus, waiting: WaitingRows, to_resolve: list[int]) -> None:
-        self._status = status
-        self._saved = waiting.saved
-        self._to_resolve = set(to_resolve)
-        self._rows = dict(waiting.first_failures)
-        for position in to_resolve:  # The first of them must count, however many other events have failed before it.
-            if row := waiting.failure(position):
-                self._rows[position] = row
-                break
-        self._is_cut = status.blocked_groups > len(self._rows)
-        self._by_provider: defaultdict[str | None, list[int]] = defaultdict(list)
+    def __init__(self, facts: CursorFacts) -> None:
+        self._facts = facts
+        waiting = facts.waiting
+        self._circuits: dict[str | None, CircuitRow] = {each.provider: each for each in waiting.circuits}
+        # The first event that needs a resolution must count, however many other events have failed before it.
+        self._rows = waiting.first_failures | waiting.first_failed(facts.needing_resolution)
+        self._is_cut = waiting.blocked > len(self._rows)
+        if (failure := facts.failure) and failure.provider and (event := facts.stopped_at(failure)):
+            self._rows[event.position] = FailedRow(failure, provider=failure.provider)
+        self._by_provider: defaultdict[str | None, dict[int, FailedRow]] = defaultdict(dict)
         for position, row in self._rows.items():
-            self._by_provider[row.provider].append(position)
+            self._by_provider[row.provider][position] = row
 
-    def add_to_status(self) -> CursorStatus:
-        """Return the status with its outages."""
-        circuits = self._saved.open_circuits if self._status.open_circuits else ()
-        named = [self._of_circuit(circuit) for circuit in circuits]
-        queues = self._saved.slow_providers if self._status.is_running else ()
-        named += [self._of_circuit(queue) for queue in queues if self._keeps_failing(queue.provider)]
+        queues = waiting.saved.slow_providers if facts.is_running else ()
+        failing = [*waiting.circuits, *(queue for queue in queues if self._keeps_failing(queue.provider))]
+        named = [self._of_circuit(circuit) for circuit in failing]
         named += self._partial_outages({outage.provider for outage in named})
-        slow = [queue for queue in queues if not self._keeps_failing(queue.provider)]
+        slow = [queue for queue in queues if queue not in failing]
         named += [Outage(queue.provider, queue.waiting, failed=0, uncertain=0, is_slow=True) for queue in slow]
-        total = max(len(named), self._saved.open_circuits_total if circuits else 0)
-        listed = named[:_LISTED_MAX]
-        return replace(self._status, outages=(*self._own_outage(), *listed), unlisted_outages=total - len(listed))
+        total = max(len(named), waiting.saved.open_circuits_total if waiting.circuits else 0)
+        self.listed = (*self._own_outage(), *named[:_LISTED_MAX])
+        self.unlisted = total - len(named[:_LISTED_MAX])
+        self.widespread = {each.provider for each in (*self.listed, *named) if self._is_widespread(each)}
 
-    def advise(self, outages: tuple[Outage, ...]) -> list[str]:
-        """Return the paragraphs that say what to do about a running consumer's outages."""
-        failing = tuple(outage for outage in outages if not outage.is_slow)
-        paragraphs = self._advise_on_failures(failing) if failing else []
-        return paragraphs if failing == outages else [*paragraphs, _SLOW_ADVICE]
+    def problems(self) -> Iterator[Problem]:
+        """Yield a problem for each listed outage."""
+        for outage in self.listed:
+            since = self._waiting_since(outage)
+            is_long = self._facts.pause is None and not outage.is_slow and self._is_long(outage, since)
+            summary = describe_outage(outage)
+            if is_long and outage.provider is not None and not outage.is_at_limit:
+                summary += ", so someone has to fix it"
+            yield self._facts.problem(
+                "slow" if outage.is_slow else "at-limit" if outage.is_at_limit else "outage",
+                summary,
+                needs_operator=is_long,
+                count=outage.groups,
+                is_lower_bound=outage.is_lower_bound,
+                provider=outage.provider,
+                since=None if since is None else to_datetime(since),
+                blocks_others=True,
+                advice=_SLOW_ADVICE if outage.is_slow else self._advise(outage, is_long=is_long),
+                remedies=tuple(self._offer_retry(outage)),
+            )
 
-    def _advise_on_failures(self, outages: tuple[Outage, ...]) -> list[str]:
-        own = outages[0] if outages[0].provider is None else None
-        positions = {position for outage in outages for position in self._by_provider[outage.provider]}
-        uncertain = {position for position in positions if self._needs_resolution(position)}
-        paragraphs = []
-        if uncertain:
-            paragraphs.append(self._describe_uncertain(outages, len(uncertain)))
-        if not all(_is_provider_failure(self._rows[position]) for position in positions - uncertain):
-            paragraphs.append(_FIX_ADVICE)
-        if not paragraphs:
-            paragraphs.append(_WAIT_ADVICE)
-        open_providers = {circuit.provider for circuit in self._status.open_circuits}
-        if any(outage.provider not in (None, *open_providers) for outage in outages):
-            paragraphs.append(_MAY_BE_EVENTS)
-        if own and own.is_at_limit:
-            paragraphs.append(_AVOID_LIMIT_ADVICE)
-        return paragraphs
+    def _is_widespread(self, outage: Outage) -> bool:
+        is_held_back = outage.provider is None or outage.provider in self._circuits
+        return not outage.is_slow and (is_held_back or outage.groups > 1)
 
-    def failing_since(self, provider: str, effects: list[StoredEffectEvent]) -> int | None:
-        """Return the time of the first attempt among the effects that have failed at a provider, if any is known."""
-        keys = {self._rows[position].failure.key for position in self._by_provider[provider]}
-        failing = [entry for entry in effects if entry.key in keys]
+    def _waiting_since(self, outage: Outage) -> int | None:
+        """Return since when the consumer has been holding back an event because of an outage, if it is."""
+        facts, circuit = self._facts, self._circuits.get(outage.provider)
+        if outage.provider is None and outage.is_at_limit:
+            return min(map(stored_at, facts.read_events(list(self._rows)[:1])), default=None)
+        event = facts.read_event(circuit.first_waiting) if circuit and circuit.first_waiting else None
+        if event is None:
+            return None
+        # The event may have polled for hours before the outage began.
+        keys = {row.failure.key for row in self._by_provider[outage.provider].values()}
+        failing = [entry for entry in facts.effects if entry.key in keys]
         times = [entry.first_at for entry in failing] + [at for entry in failing for _, at in entry.first_attempts]
-        return min(times, default=None)
+        return max(stored_at(event), min(times, default=0))
 
-    def _of_circuit(self, circuit: CircuitRow) -> Outage:
-        positions = self._by_provider[circuit.provider]
-        failed = circuit.failed or len(positions)  # An earlier release hasn't saved the number.
-        return Outage(
-            provider=circuit.provider,
-            groups=circuit.waiting + failed,
-            failed=failed,
-            uncertain=self._count_uncertain(positions),
-            is_at_limit=circuit.is_at_limit,
+    def _is_long(self, outage: Outage, since: int | None) -> bool:
+        """Return whether an outage has lasted for so long that someone has to act."""
+        retried = filter(_is_retried, self._by_provider[outage.provider].values())
+        if self._facts.has_retry_loop and any(row.failure.is_stuck for row in retried):
+            return True
+        # A busy consumer reaches its limit within seconds of an outage, and leaves it by itself afterwards. If a failed
+        # event is older than any that is held back, its own `Retry` decides.
+        circuit = self._circuits.get(outage.provider)
+        is_oldest = circuit is not None and all(circuit.first_waiting < position for position in self._rows)
+        return (outage.is_at_limit or is_oldest) and self._facts.seconds_since(since or 0) >= STUCK_SECONDS
+
+    def _advise(self, outage: Outage, *, is_long: bool) -> str:
+        rows = (row for at, row in self._by_provider[outage.provider].items() if not self._needs_resolution(at))
+        has_other_causes = not all(map(_is_provider_failure, rows))
+        is_waiting_enough = self._facts.is_running and not outage.uncertain and not has_other_causes
+        may_be_events = outage.provider not in (None, *self._circuits) and self._facts.waiting.blocked
+        has_more = self.unlisted and outage is self.listed[-1]
+        return join_paragraphs(
+            self._describe_uncertain(outage) if outage.uncertain else None,
+            _FIX_ADVICE if has_other_causes else None,
+            (_LONG_OUTAGE_ADVICE if is_long else _WAIT_ADVICE) if is_waiting_enough else None,
+            _MAY_BE_EVENTS if may_be_events else None,
+            _AVOID_LIMIT_ADVICE if outage.provider is None and outage.is_at_limit else None,
+            f"Streams also wait for {format_count(self.unlisted, 'other provider')}." if has_more else None,
         )
 
+    def _offer_retry(self, outage: Outage) -> Iterator[Remedy]:
+        facts = self._facts
+        can_retry = outage.provider in self.widespread and facts.has_retry_loop and facts.pause is None
+        if can_retry and checks.has_delay(facts.store, facts.name, facts.row):
+            purpose = "If the provider is back, and you don't want to wait for the backoffs"
+            yield Remedy("retry_consumer", purpose, {"name": facts.name}, "the provider is back")
+
+    def _of_circuit(self, circuit: CircuitRow) -> Outage:
+        failed = circuit.failed or len(self._by_provider[circuit.provider])  # An earlier release hasn't saved it.
+        uncertain = self._count_uncertain(circuit.provider)
+        return Outage(circuit.provider, circuit.waiting + failed, failed, uncertain, circuit.is_at_limit)
+
     def _keeps_failing(self, provider: str) -> bool:
-        return sum(_is_retried(self._rows[position]) for position in self._by_provider[provider]) >= _FAILURES_MIN
+        failures = [row.failure for row in self._by_provider[provider].values() if _is_retried(row)]
+        return sum(each.count for each in failures) >= _FAILURES_MIN
 
     def _partial_outages(self, listed: set[str | None]) -> Iterator[Outage]:
-        for provider, positions in self._by_provider.items():
+        for provider, rows in self._by_provider.items():
             if provider is not None and provider not in listed and self._keeps_failing(provider):
-                count = len(positions)
-                yield Outage(provider, count, count, self._count_uncertain(positions), is_lower_bound=self._is_cut)
+                uncertain = self._count_uncertain(provider)
+                yield Outage(provider, len(rows), len(rows), uncertain, is_lower_bound=self._is_cut)
 
     def _own_outage(self) -> Iterator[Outage]:
-        is_at_limit = self._status.is_at_limit and self._saved.is_at_limit
-        if is_at_limit or self._status.is_probing:
+        waiting = self._facts.waiting
+        if waiting.is_at_limit or waiting.is_probing:
             count = len(self._by_provider[None])
-            uncertain = self._count_uncertain(self._by_provider[None])
             # Nothing says how many streams have events that the consumer hasn't tried.
-            yield Outage(None, count, count, uncertain, is_at_limit, is_lower_bound=True)
+            yield Outage(None, count, count, self._count_uncertain(None), waiting.is_at_limit, is_lower_bound=True)
 
     def _needs_resolution(self, position: int) -> bool:
-        return position in self._to_resolve or self._rows[position].failure.reason == NEEDS_OUTCOME
+        return position in self._facts.needing_resolution or self._rows[position].failure.reason == NEEDS_OUTCOME
 
-    def _count_uncertain(self, positions: Iterable[int]) -> int:
-        return sum(map(self._needs_resolution, positions))
+    def _count_uncertain(self, provider: str | None) -> int:
+        return sum(map(self._needs_resolution, self._by_provider[provider]))
 
-    def _describe_uncertain(self, outages: tuple[Outage, ...], count: int) -> str:
-        effects = f"{'at least ' if self._is_cut else ''}{format_count(count, 'uncertain effect')}"
+    def _describe_uncertain(self, outage: Outage) -> str:
+        effects = f"{'at least ' if self._is_cut else ''}{format_count(outage.uncertain, 'uncertain effect')}"
         opening = f"No retry can settle {effects}, even once the provider is back."
-        if any(self._is_filled_by_uncertain(outage) for outage in outages):
+        doubts = sum(row.is_in_doubt for row in self._by_provider[outage.provider].values())
+        if outage.is_at_limit and outage.uncertain >= doubts:
             return f"{opening} These effects fill the in-doubt limit, and block the rest until you resolve them."
         return f"{opening} Each blocks its stream until you resolve it."
 
-    def _is_filled_by_uncertain(self, outage: Outage) -> bool:
-        doubts = sum(self._rows[position].is_in_doubt for position in self._by_provider[outage.provider])
-        return outage.is_at_limit and outage.uncertain >= max(doubts, 1)
-
 
 def _is_retried(row: FailedRow) -> bool:
-    return row.failure.key is not None and row.failure.reason in _RETRIED_REASONS
+    return row.failure.key is not None and row.failure.reason in RETRIED_REASONS
 
 
 def _is_provider_failure(row: FailedRow) -> bool:
@@ -222,7 +252,7 @@ def is_explained_by_outage(status: CursorStatus) -> bool:
     if not is_in_outage(status) or status.reason == "circuit-open":
         return is_in_outage(status)
     event = next((each for each in status.waiting if each.position == status.position), None)
-    return event is not None and status.reason in _RETRIED_REASONS and _outage_at(status, event.provider) is not None
+    return event is not None and status.reason in RETRIED_REASONS and _outage_at(status, event.provider) is not None
 
 
 def outage_of_effect(reader: storage.Reader, cursors: list[CursorStatus], key: StoredKey) -> Outage | None:

@@ -1,25 +1,32 @@
-"""Consumers that have stopped without saving a failure, because they hang, crash or do not run."""
+"""Consumers that have stopped without saving a failure, because they hang, crash, are paused or do not run."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from itertools import chain
 from operator import attrgetter
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
 from journal._base import storage
 from journal._base.codec.keys import decode_key
+from journal._base.codec.text import one_line
 from journal._base.format import records
-from journal._base.support.times import to_nanoseconds
+from journal._base.support.times import to_datetime
 from journal._engine.consumers.events import crashes
+from journal._engine.consumers.progress import delays
 from journal._engine.consumers.progress.ownership import live_owner
 from journal._engine.consumers.repairs import cursor_actions
 from journal._engine.effects import ledger
-from journal._engine.log import cursors, reading
-from journal._ops.reports.cursor_failures import STUCK_SECONDS, has_retry_loop
+from journal._engine.log import cursors
+from journal._engine.log.metadata import stored_at
+from journal._ops.reports import remedies
+from journal._ops.reports.cursor_advice import PAUSED_ADVICE, advice_for
+from journal._ops.reports.cursor_facts import STUCK_SECONDS, WAITING_NANOSECONDS_MAX, CursorFacts
 from journal.values import Committed
-from journal.values.admin import CursorAction, CursorStatus
+from journal.values.admin import CursorStatus
+from journal.values.problems import Problem, Remedy
 
 _SILENT_NANOSECONDS: Final = 3_600 * 10**9
 """How long a running consumer may have work and show no activity. An alert on the lag can be stricter."""
@@ -29,110 +36,201 @@ _OVERDUE_NANOSECONDS: Final = 60 * 10**9
 """How long an effect may outlast its `run_timeout`, which leaves time to record its outcome."""
 _CRASHES_MAX: Final = 5
 """Fewer deaths in a row may be a deployment."""
-STALLS: Final = {
-    "hung": "An effect of the consumer has not returned.",
-    "unattended": "No process runs the consumer.",
-    "crashing": "The consumer's processes keep dying before they save any progress.",
+_SUMMARIES: Final = {
+    "hung": "An effect of the consumer has not returned",
+    "unattended": "No process runs the consumer",
+    "crashing": "The consumer's processes keep dying before they save any progress",
 }
+_CRASH_ERROR: Final = "The effect has had several attempts, and a process has ended while running it."
+_CRASH_ADVICE: Final = "Find out what ends the process, such as a lack of memory in this effect, or park the event."
+_ENDLESS_ERROR: Final = (
+    "The consumer has been working on this event for a week, and it has neither finished nor failed."
+)
+_ENDLESS_ADVICE: Final = (
+    "Restart the process, and give a timeout to whatever can block in intents, a handler, a condition or a command."
+)
 
 
-def lacks_process(status: CursorStatus) -> bool:
-    """Return whether a consumer needs a process of its own, and has none. One that is paused doesn't need any."""
-    return has_retry_loop(status) and not status.is_running and not status.is_paused
+def find_stalls(facts: CursorFacts) -> Iterator[Problem]:
+    """Yield each reason why a consumer makes no progress, other than a failure that it has saved."""
+    due, due_at = _first_due(facts)
+    yield from _crashing_effect(facts)
+    if facts.row.kind:
+        yield from _dying_processes(facts, due, due_at)
+        yield from _hung_effect(facts)
+    if facts.has_retry_loop and facts.pause is None:  # The program that calls `recover` may run only once a night.
+        yield from _silence(facts, due, due_at) if facts.is_running else _missing_process(facts, due, due_at)
+    yield from _endless_event(facts)
 
 
-def is_stopped(status: CursorStatus) -> bool:
-    """Return whether a consumer has work, but no process that would do it."""
-    has_work = bool(status.position or status.deferred_events or _queued_retries(status))
-    return has_work and lacks_process(status)
+def _stall(facts: CursorFacts, reason: str, event: Committed | None, **fields: Any) -> Problem:
+    summary = _SUMMARIES[reason]
+    fields = {"error": f"{summary}.", "worker": facts.worker, "advice": advice_for(facts.row.kind, reason)} | fields
+    return facts.problem(reason, summary, event, needs_operator=True, blocks_others=True, **fields)
 
 
-def _queued_retries(status: CursorStatus) -> list[CursorAction]:
-    """Return an operator's requests to retry parked events."""
-    return [each for each in status.parked if each.action == "retry"]
+def _first_due(facts: CursorFacts) -> tuple[Committed | None, int]:
+    """Return the event that the consumer should have started first, and since when. Without one, the time is now."""
+    waiting, stop = facts.waiting, facts.row.failure
+    event = facts.unread
+    if stop is not None or not (waiting.blocked or waiting.not_ready):
+        event = facts.stopped_at(stop) if stop else facts.first
+    elif not facts.is_running and (untried := waiting.first_untried()):
+        event = facts.read_event(untried)  # A process would probe it, however long the backoffs are.
+    else:
+        if facts.is_running and (waiting.is_at_limit or waiting.saved.first_unordered):  # It may read no more.
+            event = None
+        unread_at = stored_at(event) if event else facts.now
+        for at, position in sorted((at, position) for position, at in waiting.due_times().items() if at < unread_at):
+            if retried := facts.read_event(position):
+                return retried, at
+    return event, stored_at(event) if event else facts.now
 
 
-def first_crash(
-    reader: storage.Reader, name: str, row: records.CursorRow, effects: list[records.StoredEffectEvent]
-) -> records.StoredEffectEvent | None:
-    """Return the first effect of an unread event that keeps ending the processes of a consumer."""
-    ahead = [each for each in effects if each.consumer == name and each.event_position > row.cursor]
-    found = [each for each in ahead if crashes.is_crashing(reader, each) and cursor_actions.blocks_event(reader, each)]
-    return min(found, key=attrgetter("event_position"), default=None)
+def _delay_ends_at(facts: CursorFacts) -> int:
+    """Return until when the whole cursor waits because of a `RetryAfter`, or 0. A new owner waits just as long."""
+    if facts.failure:
+        return delays.read_end(facts.store, facts.failure, facts.now) or 0
+    return facts.poll.not_before if facts.poll else 0
 
 
-def stops_before(
-    failure: records.ConsumerFailure | None, event: Committed | None, crash: records.StoredEffectEvent
-) -> bool:
-    """Return whether the failure at a consumer's next event keeps it from repeating a crashing effect."""
-    if failure is None or event is None:
-        return False
-    return event.position < crash.event_position or failure.reason in ("conflict", "orphaned")
+def _crashing_effect(facts: CursorFacts) -> Iterator[Problem]:
+    """Yield the first effect of an unread event that keeps ending the processes of a consumer."""
+    store, failure = facts.store, facts.failure
+    ahead = [each for each in _own_effects(facts) if each.event_position > facts.row.cursor]
+    found = [each for each in ahead if crashes.is_crashing(store, each) and cursor_actions.blocks_event(store, each)]
+    crash = min(found, key=attrgetter("event_position"), default=None)
+    if crash is None or (event := facts.read_event(crash.event_position)) is None:
+        return
+    failed_at = facts.stopped_at(failure) if failure else None
+    if failure and failed_at and (failed_at.position < event.position or failure.reason in ("conflict", "orphaned")):
+        return  # The consumer no longer gets as far as repeating the effect.
+    problem = _stall(
+        facts,
+        crashes.CRASHING,
+        event,
+        error=_CRASH_ERROR,
+        advice=_CRASH_ADVICE,
+        key=decode_key(crash.key),
+        attempts=crash.attempts,
+        may_have_happened=True,
+    )
+    offers = (remedies.to_show(problem), *remedies.to_park(facts, problem))
+    yield replace(problem, summary="An effect keeps ending the consumer's process", remedies=offers)
 
 
-def with_stall(
-    reader: storage.Store,
-    status: CursorStatus,
-    row: records.CursorRow,
-    effects: list[records.StoredEffectEvent],
-    now: int,
-) -> CursorStatus:
-    """Mark a consumer that has work as stuck, if it has stopped without an exception."""
-    has_died = bool(row.owner) and not status.is_running
-    keeps_dying = row.crashes + has_died >= _CRASHES_MAX and status.lag_seconds >= STUCK_SECONDS
-    # During a delay, no owner can save any progress.
-    is_delayed = status.retry_at is not None and now < to_nanoseconds(status.retry_at)
-    if keeps_dying and not is_delayed:
-        return _stalled(status, "crashing")
-
-    own = [each for each in effects if each.consumer == status.name]
-    running = _running_effects(reader, status, row, own)
-    for entry in sorted(running, key=attrgetter("event_position")):
-        if is_hung(entry, now):
-            # The saved cursor can be behind.
-            if event := reading.Scan(reader, row.stream, entry.event_position - 1).first(1):
-                status = replace(status, stream=event.stream, op_id=event.op_id, position=event.position)
-            if status.pid is None and (caller := reader.owner_status(entry.owner)):
-                status = replace(status, pid=caller.pid, host=caller.host)
-            return replace(_stalled(status, "hung"), key=decode_key(entry.key))
-
-    if row.kind == cursors.RECOVER_KIND:  # Its program may run only once a night.
-        return status
-    # A program that keeps calling `recover` at a failing effect would make the alarm for a missing process flap.
-    is_only_retrying = not status.is_running and row.failure is not None
-    if running and not is_only_retrying:  # Each of them still has time.
-        return status
-    if status.retry_at is not None:  # A new owner has replaced `active_at`, but waits for the same delay.
-        row = replace(row, active_at=max(row.active_at, to_nanoseconds(status.retry_at)))
-    patience = _SILENT_NANOSECONDS if status.is_running else _ABSENT_NANOSECONDS
-    is_work_recent = _age_of_work(status, now) < patience
-    if is_work_recent or _was_active(reader, status, row, own, since=now - patience):
-        return status
-    return _stalled(status, "hung" if status.is_running else "unattended")
+def _dying_processes(facts: CursorFacts, due: Committed | None, due_at: int) -> Iterator[Problem]:
+    keeps_dying = facts.row.crashes + _has_died(facts) >= _CRASHES_MAX and facts.seconds_since(due_at) >= STUCK_SECONDS
+    if keeps_dying and facts.now >= _delay_ends_at(facts):  # During a delay, no owner can save any progress.
+        yield _stall(facts, crashes.CRASHING, due)
 
 
-def _age_of_work(status: CursorStatus, now: int) -> float:
-    """Return for how many nanoseconds a consumer has had something to do."""
-    ages = [status.lag_seconds * 1e9]
+def _has_died(facts: CursorFacts) -> bool:
+    """Return whether the consumer's last process has ended without stopping it."""
+    return bool(facts.row.owner) and not facts.is_running
+
+
+def _hung_effect(facts: CursorFacts) -> Iterator[Problem]:
+    hung = [each for each in _running_effects(facts) if is_hung(each, facts.now)]
+    if entry := min(hung, key=attrgetter("event_position"), default=None):
+        caller = facts.store.owner_status(entry.owner)
+        problem = _stall(
+            facts,
+            "hung",
+            facts.read_event(entry.event_position),
+            count=len(hung),
+            key=decode_key(entry.key),
+            since=to_datetime(entry.at),
+            worker=caller.process if caller else None,
+        )
+        yield replace(problem, remedies=(remedies.to_show(problem),))
+
+
+def _silence(facts: CursorFacts, due: Committed | None, due_at: int) -> Iterator[Problem]:
+    """Yield a problem if a running consumer has had work for an hour, and has shown no activity."""
+    since = facts.now - _SILENT_NANOSECONDS
+    active_at = max(due_at, facts.row.at, facts.row.active_at, _delay_ends_at(facts))
+    # Each running effect still has time, or is reported as hung.
+    if active_at <= since and not _running_effects(facts) and not _effects_after(facts, since):
+        yield _stall(facts, "hung", due)
+
+
+def _missing_process(facts: CursorFacts, due: Committed | None, due_at: int) -> Iterator[Problem]:
+    """Yield a warning if a consumer that isn't running has work, and an alarm once that has lasted for a while."""
+    row, waiting = facts.row, facts.waiting
+    queued = [last.at for last in facts.parked.values() if last.action == "retry"]
+    if not (facts.first or due or waiting.deferred or queued):
+        return
     # Once a consumer with several workers has deferred a retry, its backoff decides when it's due.
-    if not status.is_running and not status.deferred_events:
-        ages += [now - to_nanoseconds(each.at) for each in _queued_retries(status)]
-    return max(ages)
+    due_at = min([due_at, *(() if waiting.deferred else queued)])
+    active_at = max(row.active_at, _delay_ends_at(facts))
+    if _has_died(facts):  # Nothing is going to end its backoffs and waits, so they don't put off the alarm.
+        due = due or facts.first
+        due_at = min([due_at, *queued, *map(stored_at, filter(None, [facts.first]))])
+        active_at = 0 if row.failure else row.active_at
+
+    since = facts.now - _ABSENT_NANOSECONDS
+    # A call of `recover` may be catching up. If it only keeps retrying one effect, it must not make the alarm flap.
+    is_recent = max(due_at, row.at, active_at) > since or (row.failure is None and _running_effects(facts))
+    if is_recent or any(ledger.is_final(each) for each in _effects_after(facts, since)):
+        advice = advice_for(row.kind, "stopped")
+        yield facts.problem("stopped", _SUMMARIES["unattended"], blocks_others=True, advice=advice)
+    else:
+        yield _stall(facts, "unattended", due, remedies=(remedies.to_delete(facts.name),))
 
 
-def _running_effects(
-    reader: storage.Store, status: CursorStatus, row: records.CursorRow, own: list[records.StoredEffectEvent]
-) -> list[records.StoredEffectEvent]:
+def _endless_event(facts: CursorFacts) -> Iterator[Problem]:
+    """Yield the oldest event if it has waited for a week without failing, while other streams carry on."""
+    event, waiting = facts.first, facts.waiting
+    if event is None or not waiting.deferred or facts.pause is not None or not facts.is_overdue(event):
+        return
+    if facts.row.failure or event.position in waiting.first_failures | waiting.first_polls:
+        return
+    if waiting.blocked or waiting.circuits:
+        summary = "An event has been waiting behind a failure for a week"
+        yield facts.problem("overdue", summary, event, needs_operator=True)
+    elif facts.is_running and facts.has_stood_still_at(event):
+        problem = _stall(facts, "hung", event, error=_ENDLESS_ERROR, advice=_ENDLESS_ADVICE)
+        yield replace(problem, summary="An event has not finished in a week", blocks_others=False)
+
+
+def find_pause(facts: CursorFacts) -> Iterator[Problem]:
+    """Yield the consumer's pause, which needs an operator after a week."""
+    if pause := facts.pause:
+        yield facts.problem(
+            "paused",
+            one_line(f"Paused by {pause.actor}: {pause.reason}"),
+            needs_operator=facts.now - pause.at >= WAITING_NANOSECONDS_MAX,
+            since=to_datetime(pause.at),
+            blocks_others=True,
+            advice=PAUSED_ADVICE,
+            remedies=(Remedy("resume", "To resume it", {"name": facts.name, "expected_position": pause.at}, "fixed"),),
+        )
+
+
+def _own_effects(facts: CursorFacts) -> list[records.StoredEffectEvent]:
+    return [each for each in facts.effects if each.consumer == facts.name]
+
+
+def _running_effects(facts: CursorFacts) -> list[records.StoredEffectEvent]:
     """Return those of a consumer's effects that a live process is running."""
-    intents = [each for each in own if each.phase is records.INTENT]
-    if row.kind == cursors.RECOVER_KIND:  # Any process may run its effects.
-        return [each for each in intents if reader.owner_status(each.owner)]
+    intents = [each for each in _own_effects(facts) if each.phase is records.INTENT]
+    if facts.row.kind == cursors.RECOVER_KIND:  # Any process may run its effects.
+        return [each for each in intents if facts.store.owner_status(each.owner)]
     # A call of `recover` may be catching up before the consumer starts. A silent process doesn't count, because that is
     # all that PostgreSQL ever knows of a killed container.
-    if not status.is_running:
-        return [each for each in intents if live_owner(reader, each.owner)]
+    if not facts.is_running:
+        return [each for each in intents if live_owner(facts.store, each.owner)]
     # An intent of an earlier owner was interrupted, so it is not a running effect.
-    return [each for each in intents if each.owner == row.owner]
+    return [each for each in intents if each.owner == facts.row.owner]
+
+
+def _effects_after(facts: CursorFacts, since: int) -> list[records.StoredEffectEvent]:
+    """Return a consumer's recent records among its unsettled effects and the log's last page."""
+    # One event can have effects for hours, and the consumer may be between two of them.
+    recent = facts.store.read_log(max(facts.store.head() - storage.PAGE_RECORDS, 0), storage.PAGE_RECORDS)
+    entries = (each.record for each in recent if isinstance(each.record, records.StoredEffectEvent))
+    return [each for each in chain(facts.effects, entries) if each.consumer == facts.name and each.at > since]
 
 
 def is_hung(entry: records.StoredEffectEvent, now: int) -> bool:
@@ -142,27 +240,6 @@ def is_hung(entry: records.StoredEffectEvent, now: int) -> bool:
     return now >= entry.at + _SILENT_NANOSECONDS
 
 
-def _was_active(
-    reader: storage.Reader,
-    status: CursorStatus,
-    row: records.CursorRow,
-    unsettled: list[records.StoredEffectEvent],
-    *,
-    since: int,
-) -> bool:
-    """Return whether a consumer's cursor, its unsettled effects or the log's last page show activity after `since`."""
-    if max(row.at, row.active_at) > since:
-        return True
-    # One event can have effects for hours, and the consumer may be between two of them.
-    recent = reader.read_log(max(reader.head() - storage.PAGE_RECORDS, 0), storage.PAGE_RECORDS)
-    entries = (each.record for each in recent if isinstance(each.record, records.StoredEffectEvent))
-    own = [each for each in chain(unsettled, entries) if each.consumer == status.name and each.at > since]
-    if status.is_running:
-        return bool(own)
-    # A consumer's own retries set `active_at`. Those of `recover` must not hide that it has no process.
-    return any(ledger.is_final(each) for each in own)
-
-
-def _stalled(status: CursorStatus, reason: str) -> CursorStatus:
-    error = f"{STALLS[reason]} Its last error: {status.error}" if status.is_stuck and status.error else STALLS[reason]
-    return replace(status, error=error, is_stuck=True, reason=reason, retry_at=None, advice=None)
+def lacks_process(status: CursorStatus) -> bool:
+    """Return whether a consumer needs a process of its own, and has none. One that is paused doesn't need any."""
+    return status.kind not in (None, cursors.RECOVER_KIND) and not status.is_running and not status.is_paused

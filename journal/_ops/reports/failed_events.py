@@ -1,0 +1,202 @@
+"""The events at which a cursor has failed, one by one, and whether each needs an operator."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Hashable, Iterator
+from itertools import islice
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from journal._base.codec.keys import decode_key
+from journal._base.format import records
+from journal._base.support.redaction import split_error
+from journal._base.support.times import to_due_datetime
+from journal._engine.consumers.progress import delays
+from journal._engine.effects import ledger
+from journal._engine.log import cursors
+from journal._ops.reports.cursor_facts import STUCK_SECONDS, WAITING_NANOSECONDS_MAX, CursorFacts
+from journal._ops.reports.failure_causes import with_cause
+from journal._ops.reports.waiting import LISTED_MAX
+from journal.values import Committed
+from journal.values.problems import Problem
+
+_UNKEYED_ERROR: Final = (
+    "ordered_by raised an exception for this event. It has no effects so far, but an earlier event may give it some."
+)
+
+
+class FailedEvent(NamedTuple):
+    """One event's failure.
+
+    Attributes:
+        problem: Its cause, without a summary, general advice or remedies. Its `count` includes any further events
+            that have stored the same kind of failure, but weren't selected.
+        state: The state of the effect at which it has failed.
+        delay_ends_at: The end of the delay that the provider has asked for, or `None`.
+        row: Its row, if it only blocks its own ordering group.
+    """
+
+    problem: Problem
+    state: ledger.State | None = None
+    delay_ends_at: int | None = None
+    row: records.FailedRow | None = None
+
+
+def read_failed_events(facts: CursorFacts) -> list[FailedEvent]:
+    """Return the failure that stops the whole cursor, if there is one, and then the selected ones that don't."""
+    return [*_own_failure(facts), *_waiting_failures(facts)]
+
+
+def _describe(
+    facts: CursorFacts, problem: Problem, failure: records.ConsumerFailure, row: records.FailedRow | None = None
+) -> FailedEvent:
+    state = ledger.read_effect(facts.store, failure.key) if failure.key else None
+    own = (each for each in facts.effects if each.event_position == problem.position)
+    has_doubt = any(ledger.may_have_happened(each) for each in own if each.consumer in (facts.name, ""))
+    problem = replace(problem, attempts=failure.count, may_have_happened=has_doubt or ledger.is_open(state))
+    delay_ends_at = delays.read_end(facts.store, failure, facts.now)
+    return FailedEvent(with_cause(facts, problem, failure, state), state, delay_ends_at, row)
+
+
+def _own_failure(facts: CursorFacts) -> Iterator[FailedEvent]:
+    failure = facts.failure or _infer_failure(facts)
+    if failure is None:
+        return
+    event = facts.stopped_at(failure)
+    due_at = facts.row.active_at if facts.has_retry_loop else failure.not_before
+    problem = facts.problem(
+        "failed",
+        "",
+        event,
+        needs_operator=_is_stuck(facts, failure, event),
+        provider=failure.provider,
+        retry_at=to_due_datetime(due_at) if due_at > facts.now else None,
+        blocks_others=True,
+    )
+    yield _describe(facts, problem, failure)
+
+
+def _is_stuck(facts: CursorFacts, failure: records.ConsumerFailure, event: Committed | None) -> bool:
+    """Return whether the failure that stops a whole cursor has gone on for too long."""
+    entry = next((each for each in facts.effects if each.key == failure.key), None)
+    if event is not None and facts.failure and facts.row.kind == cursors.RECOVER_KIND:
+        return _is_recovery_stuck(facts, failure, event, entry)
+    if failure.is_stuck or not facts.has_retry_loop:
+        return failure.is_stuck
+    if entry is not None:  # A week is the limit, however many attempts the consumer's `retry` has left.
+        return facts.now - entry.first_at >= WAITING_NANOSECONDS_MAX
+    # No effect has recorded the first failure, for example because `intents` raises.
+    return event is not None and facts.has_stood_still_at(event)
+
+
+def _is_recovery_stuck(
+    facts: CursorFacts, failure: records.ConsumerFailure, event: Committed, entry: records.StoredEffectEvent | None
+) -> bool:
+    """Judge a failure of `recover` by its age. The program decides how often it calls, so the count means little."""
+    if failure.reason in ("in_flight", "restored"):  # A hung effect and an unfinished restore are reported as such.
+        return False
+    delay_ends_at = delays.read_end(facts.store, failure, facts.now)
+    if delay_ends_at is not None and failure.count == 1:  # Further delays must not hide an endless failure.
+        return facts.seconds_since(delay_ends_at) >= STUCK_SECONDS
+    if entry is None:
+        return facts.age(event) >= STUCK_SECONDS
+    return _has_failed_for_long(entry, facts.now)
+
+
+def _has_failed_for_long(entry: records.StoredEffectEvent, now: int) -> bool:
+    if ledger.is_unconfirmed_failure(entry):  # No attempt follows, so only its lookup can be overdue.
+        return (now - entry.at - entry.grace) / 1e9 >= STUCK_SECONDS
+    # Each further attempt starts another period, which must not hide an effect that fails every time.
+    is_only_waiting = entry.attempts <= 1 and ledger.is_in_grace(entry, now)
+    return not is_only_waiting and (now - entry.first_at) / 1e9 >= STUCK_SECONDS
+
+
+def _infer_failure(facts: CursorFacts) -> records.ConsumerFailure | None:
+    """Find the failure of a cursor that `save_cursor` wrote, which stores none, among the effects of its next event."""
+    event = facts.first
+    if event is None or facts.is_running or facts.poll or facts.waiting.blocked or facts.waiting.not_ready:
+        return None
+    failing = _failing_effects(facts.effects)
+    links = (event.position, (event.stream, event.epoch, event.op_id))
+    entry = next(filter(None, (failing.get((name, link)) for name in (facts.name, "") for link in links)), None)
+    if entry is None:
+        return None
+    reason = {records.UNCERTAIN: "uncertain", records.FAILED: "failed"}.get(entry.phase, "unresolved")
+    is_stuck = reason == "uncertain" or _has_failed_for_long(entry, facts.now)
+    return records.ConsumerFailure(entry.attempts, is_stuck, key=entry.key, reason=reason)
+
+
+def _failing_effects(effects: list[records.StoredEffectEvent]) -> dict[object, records.StoredEffectEvent]:
+    """Return the effects whose last attempt ended badly, by consumer and by their event's position or identity.
+
+    A continued effect stops no cursor, even if its consumer has ended before it could pass the event.
+    """
+    return {
+        (each.consumer, each.event_position or decode_key(each.key)[:3]): each
+        for each in effects
+        if each.phase is not records.INTENT and each.reason != ledger.NOT_STARTED and not ledger.is_continued(each)
+    }
+
+
+def _waiting_failures(facts: CursorFacts) -> Iterator[FailedEvent]:
+    """Describe the selected failures of a consumer with several workers, and count the other ones that were read."""
+    waiting, selection = facts.waiting, facts.selection
+    rows = _select_rows(facts)
+    unlisted: defaultdict[Hashable, list[records.FailedRow]] = defaultdict(list)
+    for position in waiting.first_failures.keys() - rows.keys():
+        unlisted[_kind_of(waiting.first_failures[position])].append(waiting.first_failures[position])
+    is_cut = selection.stream is None and waiting.blocked > len(rows | waiting.first_failures)
+    unkeyed = filter(waiting.is_waiting, filter(None, [waiting.saved.first_unkeyed]))
+
+    for event in facts.read_events({*rows, *unkeyed}):
+        if not selection.includes(event.stream):
+            continue
+        row = rows.get(event.position)
+        if row is None:
+            problem = facts.problem(
+                "unordered", "", event, error=_UNKEYED_ERROR, needs_operator=facts.is_overdue(event)
+            )
+            yield FailedEvent(problem, row=records.FailedRow(records.ConsumerFailure(0, is_stuck=False)))
+            continue
+        counted = [row, *unlisted.pop(_kind_of(row), ())]
+        problem = facts.problem(
+            "failed",
+            "",
+            event,
+            needs_operator=row.failure.is_stuck or facts.is_overdue(event),
+            count=len(counted),
+            is_lower_bound=is_cut,
+            provider=_provider_of(row),
+            retry_at=to_due_datetime(row.retry_at) if row.retry_at else None,
+            behind=sum(each.behind for each in counted),
+            blocks_others=event.position == waiting.saved.first_unordered or waiting.fills_limit(row),
+        )
+        yield _describe(facts, problem, row.failure, row)
+
+
+def _select_rows(facts: CursorFacts) -> dict[int, records.FailedRow]:
+    """Return the first failed events, and those that must not be left out because they have another cause."""
+    waiting, selection = facts.waiting, facts.selection
+    rows = dict(islice(waiting.failures(), None if selection.stream else selection.limit))
+    first_of_kinds = {_kind_of(row): position for position, row in reversed(waiting.first_failures.items())}
+    first_stuck = (position for position, row in waiting.first_failures.items() if row.failure.is_stuck)
+    for position in (
+        *sorted(first_of_kinds.values())[:LISTED_MAX],
+        next(first_stuck, 0),
+        waiting.saved.first_stuck,
+        waiting.saved.first_unordered,
+    ):
+        rows |= waiting.first_failed([position])
+    return rows | waiting.first_failed(facts.needing_resolution)
+
+
+def _kind_of(row: records.FailedRow) -> Hashable:
+    """Return what tells causes apart without reading any effect."""
+    return row.failure.reason, _provider_of(row), split_error(row.failure.error)[0]
+
+
+def _provider_of(row: records.FailedRow) -> str | None:
+    # The row keeps its provider if a later try fails in `intents`, but that failure isn't the provider's.
+    return None if row.failure.key is None else row.provider

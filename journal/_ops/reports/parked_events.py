@@ -1,0 +1,67 @@
+"""The events that an operator has parked."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from journal._base.codec.text import one_line
+from journal._base.support.times import to_datetime
+from journal._ops.reports import remedies
+from journal._ops.reports.action_lists import action_of, needs_operator
+from journal._ops.reports.cursor_advice import join_paragraphs
+from journal._ops.reports.cursor_facts import WAITING_NANOSECONDS_MAX, CursorFacts
+from journal._ops.reports.waiting import FailedRetries
+from journal.values.admin import CursorAction
+from journal.values.problems import Problem
+
+_PROBLEMS: Final = {
+    "park": ("parked", "An event is parked"),
+    "retry": ("queued", "The retry of a parked event is queued"),
+    "failed": ("retry-failed", "The retry of a parked event has failed"),
+}
+"""The reason and the summary for each last action."""
+_OVERDUE_ADVICE: Final = (
+    "It has been parked for a week or more. It blocks the deletion of newer events until it runs or is dismissed."
+)
+
+
+def list_parked(facts: CursorFacts) -> tuple[CursorAction, ...]:
+    """Return the public form of each parked event's last action, and mark the retries that wait for a failed one."""
+    listed = {position: action_of(last) for position, last in facts.parked.items()}
+    queued = [position for position, last in facts.parked.items() if last.action == "retry"]
+    failed = FailedRetries(facts.store, facts.row, facts.parked if queued else {})
+    for position in queued:
+        listed[position] = replace(listed[position], waits_for=failed.before(position, listed[position].stream))
+    return tuple(listed.values())
+
+
+def find_parked(facts: CursorFacts, parked: tuple[CursorAction, ...], *, is_in_outage: bool) -> Iterator[Problem]:
+    """Yield a problem for each selected one of the `parked` events. Only the first ones get their remedies."""
+    long_ago = to_datetime(facts.now - WAITING_NANOSECONDS_MAX)
+    behind = Counter(last.waits_for for last in parked)
+    may_dismiss = facts.selection.stream is not None or not is_in_outage
+    selected = [last for last in parked if facts.selection.includes(last.stream)]
+    selected.sort(key=lambda last: not needs_operator(last) and last.at > long_ago)
+    for number, last in enumerate(selected):
+        offers = remedies.for_parked(facts, last, may_dismiss=may_dismiss, blocks_retries=last.position in behind)
+        yield facts.problem(
+            *_PROBLEMS[last.action],
+            needs_operator=needs_operator(last) or last.at <= long_ago,
+            error=last.error,
+            stream=last.stream,
+            op_id=last.op_id,
+            position=last.position,
+            key=last.key,
+            since=last.at,
+            behind=behind[last.position],
+            advice=join_paragraphs(
+                one_line(f"Requested by {last.actor}: {last.reason}"),
+                f"It is blocked by the failed retry at position {last.waits_for}." if last.waits_for else None,
+                _OVERDUE_ADVICE if last.at <= long_ago else None,
+            ),
+            remedies=tuple(offers) if number < facts.selection.limit else (),  # Their checks take some reads.
+        )

@@ -1,0 +1,188 @@
+"""The actions that are offered for a cursor's problems. The action's own check in `checks` has the last word."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any, Final
+
+from journal._engine.consumers.repairs import cursor_actions
+from journal._engine.consumers.repairs.resolutions import needs_resolution
+from journal._engine.effects import ledger
+from journal._engine.log import cursors
+from journal._ops import checks
+from journal._ops.reports.cursor_facts import CursorFacts
+from journal._ops.reports.failed_events import FailedEvent
+from journal._ops.reports.outages import RETRIED_REASONS, Outages
+from journal._ops.restore.lost_work import Holder
+from journal.errors import JournalError
+from journal.values.admin import CursorAction
+from journal.values.problems import Problem, Remedy
+
+_FIXABLE_REASONS: Final = ("failed", "error", "conflict", "changed", "dismissed", "orphaned", "skipped")
+"""The stops that end once their cause is fixed."""
+_CHECKED: Final = "checked the provider"
+
+
+def for_failure(facts: CursorFacts, failed: FailedEvent, outages: Outages, holders: list[Holder]) -> Iterator[Remedy]:
+    """Yield the remedies for a failed event, which waits for the release of `holders`."""
+    for name, subject in holders:
+        purpose = (
+            f"If you can't wait for what {subject} {name!r} has lost, release it now. "
+            "Its effects and timers then run, even if something that it has lost had cancelled them"
+        )
+        yield Remedy("release", purpose, {f"{subject}s": [name]}, "checked")
+    yield from _for_effect(facts, failed)
+    # The outage has one retry for all of its events. Parking one of them would only bring the next into the report.
+    # An operator who kept following that advice would drop the work of one customer after another, including their
+    # undos, although all of it would have run by itself.
+    is_in_outage = facts.selection.stream is None and failed.problem.provider in outages.widespread
+    if not (is_in_outage and failed.problem.reason in RETRIED_REASONS):
+        yield from _to_hurry(facts, failed)
+    if not is_in_outage:
+        yield from _to_pass(facts, failed)
+
+
+def _for_effect(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:
+    problem, state = failed.problem, failed.state
+    if problem.key is None or state is None or ledger.record_of(state) is None:
+        return
+    effect: dict[str, Any] = {"key": problem.key}
+    match problem.reason:
+        case "uncertain":
+            yield Remedy("resolve", "To record the outcome", effect, _CHECKED)
+        case "proof-rejected":
+            purpose = "To record that it happened"
+            yield Remedy("resolve", purpose, effect, "result cannot be stored", "accepted")
+        case "owner-silent":
+            owner = {"owner": f"{state.record.owner:016x}"}
+            yield Remedy("retire_owner", "Once you are sure that the process has ended", owner, "its process has ended")
+        case "dismissed":
+            purpose = "If it has happened, even by hand"
+            yield Remedy("resolve", purpose, effect | {"expected_position": state.position}, _CHECKED, "accepted")
+            yield from _to_revive(facts, state)
+        case _:
+            yield to_show(problem)
+
+
+def _to_revive(facts: CursorFacts, state: ledger.State) -> Iterator[Remedy]:
+    """Offer to retry an effect's event in the other consumer, which has dismissed it."""
+    store, name, position = facts.store, state.record.consumer, state.record.event_position
+    row = cursors.read_row(store, name)
+    last = cursor_actions.read_last(store, name, position, facts.survey.indexes)
+    if row and last and _is_accepted(partial(checks.check_retry, store, name, row, last)):
+        purpose = f"To send it after all, along with the event's other effects in {name!r}"
+        yield Remedy("retry_consumer", purpose, {"name": name, "position": position}, "still needed")
+
+
+def to_show(problem: Problem) -> Remedy:
+    """Offer to look at a problem's effect."""
+    return Remedy("describe_effect", "To see the effect's history", {"key": problem.key})
+
+
+def _to_hurry(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:
+    problem = failed.problem
+    position = None if failed.row is None else problem.position
+    if failed.delay_ends_at is not None:
+        yield from to_retry(facts, position, "To end the delay early", "the limit was raised")
+    elif facts.has_retry_loop and problem.reason == "changed":
+        yield from to_retry(facts, position, "A retry only helps once you have allowed the change", "allowed")
+    elif facts.has_retry_loop and problem.reason in (*_FIXABLE_REASONS, "resolved", "unresolved"):
+        yield from to_retry(facts, position, "To retry now", "fixed")
+
+
+def to_retry(facts: CursorFacts, position: int | None, purpose: str, reason: str) -> Iterator[Remedy]:
+    """Offer to end the delay of one waiting event, or of all. That does nothing during a pause."""
+    store, name, row = facts.store, facts.name, facts.row
+    if position is None:
+        is_accepted = checks.has_delay(store, name, row)
+    elif last := facts.parked.get(position):
+        is_accepted = _is_accepted(partial(checks.check_retry, store, name, row, last))
+    else:
+        is_accepted = checks.is_waiting(store, name, row, position)
+    if is_accepted and facts.pause is None:
+        yield Remedy("retry_consumer", purpose, _without_defaults(name=name, position=position), reason)
+
+
+def _to_pass(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:
+    problem = failed.problem
+    if problem.reason not in (*_FIXABLE_REASONS, "uncertain", "unresolved"):
+        return
+    # The next retry may well succeed, whereas a parked event waits for an operator, and so does a saga's undo.
+    is_being_retried = problem.reason in RETRIED_REASONS and not problem.needs_operator and facts.pause is None
+    if not is_being_retried:
+        yield from to_park(facts, problem, failed.state)
+    # A dismissal would even drop that undo. Someone who asks about one stream may know that its customer has left.
+    if failed.row and failed.row.behind and (facts.selection.stream or not is_being_retried):
+        purpose = "To preview dismissing all of this stream's waiting events, including any undo"
+        yield Remedy("dismiss_stream", purpose, {"name": facts.name, "stream": problem.stream, "dry_run": True})
+
+
+def to_park(facts: CursorFacts, problem: Problem, state: ledger.State | None = None) -> Iterator[Remedy]:
+    """Offer to continue after a problem's event. `state` is that of its effect, which `facts` may lack."""
+    name, position, force = facts.name, problem.position, problem.may_have_happened
+    if position is None:
+        return
+    if facts.row.kind is None:
+        move = _without_defaults(name=name, to=position, force=force) | {"expected_position": facts.row.cursor}
+        purpose = "To continue without this event's remaining effects, once your program reads the saved cursor again"
+        yield Remedy("move_cursor", purpose, move, "blocks later events")
+        return
+
+    def check() -> None:
+        unfinished = [*facts.survey.unsettled, *([state] if state and ledger.is_open(state) else [])]
+        parking = checks.Parking.read(facts.store, name, position)
+        parking.check(facts.store, facts.row, facts.survey.indexes, unfinished, force=force)
+
+    if position not in facts.parked and _is_accepted(check):
+        later = "resolve the effect" if force else "run its remaining effects"
+        purpose = f"To park this event now and {later} later (if it's a step of a saga, its undo may wait for it)"
+        if problem.provider and problem.reason in RETRIED_REASONS:
+            warning = (
+                f"If provider {problem.provider!r} has an outage, parking won't help: its next event will fail too."
+            )
+            purpose = f"{warning} {purpose}"
+        arguments = _without_defaults(name=name, position=position, force=force)
+        yield Remedy("park_event", purpose, arguments, "blocks later events")
+
+
+def for_parked(
+    facts: CursorFacts, listed: CursorAction, *, may_dismiss: bool, blocks_retries: bool
+) -> Iterator[Remedy]:
+    """Yield the remedies for a parked event."""
+    last = facts.parked[listed.position or 0]
+    event = {"name": facts.name, "position": last.position}
+    record = ledger.record_of(ledger.read_effect(facts.store, last.key)) if last.key else None
+    in_doubt = record if record and last.action == "failed" and needs_resolution(record) else None
+    if not _is_accepted(partial(checks.check_retry, facts.store, facts.name, facts.row, last)):
+        if record is not None:
+            yield Remedy("describe_effect", "A retry wouldn't send its effect. To see what would", {"key": record.key})
+    elif not listed.waits_for and not (in_doubt and in_doubt.phase == "uncertain"):
+        yield Remedy("retry_consumer", "To retry it", event, "fixed")
+    if in_doubt:
+        purpose = (
+            "Its effect may have happened. Check with the provider before you dismiss the event. "
+            "If you can't find out, record that"
+        )
+        effect = {"key": in_doubt.key, "expected_position": in_doubt.position}
+        yield Remedy("resolve", purpose, effect, _CHECKED, "uncertain")
+    if may_dismiss and _is_accepted(partial(checks.check_dismissal, facts.store, last)):
+        purpose = "To dismiss it, which unblocks the retries behind it" if blocks_retries else "To dismiss it"
+        yield Remedy("dismiss_event", purpose, event, "no longer needed")
+
+
+def to_delete(name: str) -> Remedy:
+    """Offer to preview the deletion of a cursor whose consumer isn't running."""
+    return Remedy("move_cursor", "To preview deleting its cursor", {"name": name, "to": None, "dry_run": True})
+
+
+def _is_accepted(check: Callable[[], object]) -> bool:
+    try:
+        check()
+    except (ValueError, JournalError):
+        return False
+    return True
+
+
+def _without_defaults(**arguments: Any) -> dict[str, Any]:
+    return {name: value for name, value in arguments.items() if value}
