@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import shutil
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import Final
 
 from journal._base.support.escaping import escape
@@ -32,38 +32,19 @@ def print_section(title: str, facts: Facts | None = None) -> None:
 def print_facts(facts: Facts) -> None:
     """Print each value after its label, aligned with the other values."""
     for label, value in facts.items():
-        if value:
-            print_values(label, [value])
-
-
-def print_values(label: str, values: Iterable[str]) -> None:
-    """Print a fact that has several values, one below the other."""
-    prefix = f"{INDENT}{label + ':':{_LABEL_COLUMNS}} "
-    for value in values:
-        if isinstance(value, Prose):
+        prefix = f"{INDENT}{label + ':':{_LABEL_COLUMNS}} "
+        if value and isinstance(value, Prose):
             print_wrapped(value, prefix)
-        else:
+        elif value:
             print(prefix + escape(value))
-        prefix = " " * len(prefix)
 
 
 def print_paragraph(text: str, *commands: str) -> None:
     """Print a paragraph after a blank line, followed by the commands that it introduces."""
     print()
-    print_text(text, *commands)
-
-
-def print_text(text: str, *commands: str) -> None:
-    """Print a paragraph and its commands directly below the previous line, which is usually a title."""
     print_wrapped(text, INDENT)
     for command in commands:
         print(_COMMAND_INDENT + escape(command))
-
-
-def print_steps(steps: Iterable[str]) -> None:
-    """Print a numbered list."""
-    for number, step in enumerate(steps, start=1):
-        print_wrapped(step, f"{INDENT}{number}. ")
 
 
 def print_wrapped(text: str, prefix: str = "") -> None:

@@ -7,7 +7,8 @@ from typing import Annotated, Any
 import typer
 
 from journal._base.codec.text import format_count, format_key, format_second, one_line
-from journal._ops.reports import timers as timer_reports
+from journal._ops.reports.journal_problems.timers import cancellation
+from journal._ops.reports.remedy_commands import command_for
 from journal.admin import TimerStatus
 from journal.cli import change_options, opening
 from journal.cli.arguments import AsJson, parse_name
@@ -93,11 +94,12 @@ def print_stream(stream: str, timers: list[Timer], path: str) -> None:
             "ID": format_key(timer.op_id),
             "Event": format_excerpt(timer.data),
         }
-        print_facts({**timer_facts(timer), **details})
-    print_cancel_commands(timers, path)
+        print_facts({**_facts(timer), **details})
+    commands = [command_for(cancellation(timer), path) for timer in timers]
+    print_paragraph("To cancel a timer, so that its event is never appended:", *commands)
 
 
-def timer_facts(timer: Timer) -> Facts:
+def _facts(timer: Timer) -> Facts:
     """Describe a timer, without its event."""
     if timer.state == "unreadable":
         return {"Error": Prose(one_line(timer.error or ""))}
@@ -107,12 +109,6 @@ def timer_facts(timer: Timer) -> Facts:
         "Cron": f"{timer.cron} ({timer.timezone})" if timer.cron else None,
         "Error": Prose(one_line(timer.error or "")),
     }
-
-
-def print_cancel_commands(timers: list[Timer], path: str) -> None:
-    """Print the command that cancels each of some timers."""
-    commands = [timer_reports.cancel_command(path, timer) for timer in timers]
-    print_paragraph("To cancel a timer, so that its event is never appended:", *commands)
 
 
 def summary_json(summary: TimerStatus) -> dict[str, Any]:

@@ -10,6 +10,7 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal
+from journal._ops.reports.depth import Depth
 from tests.support.cli import json_logger, printed_command, run, run_json
 from tests.support.threads import wait_until
 
@@ -127,7 +128,7 @@ def test_status_names_the_streams_that_only_wait_for_their_release(live: Journal
     with confirmed() as j:
         j.append("ann", 1, op_id="1")
 
-    assert "only wait for their release:\n  Streams:  ann\n\n" in run("status", "copy").stdout
+    assert "only wait for their release: ann\n" in run("status", "copy").stdout
 
 
 def test_status_says_when_its_list_is_cut(live: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -137,14 +138,14 @@ def test_status_says_when_its_list_is_cut(live: Journal, monkeypatch: pytest.Mon
     with confirmed():
         pass
     short = run("status", "copy").stdout
-    assert (short.count("order-"), "only the oldest are listed" in short) == (10, True)
+    assert (short.count("order-"), "Only the oldest losses are listed" in short) == (10, True)
     assert run("status", "copy", "--full").stdout.count("order-") == 12
 
-    monkeypatch.setattr("journal._ops.reports.holds.CHECKED_MAX", 5)
+    monkeypatch.setattr("journal.cli.status.command.THOROUGH", Depth(listed=10, losses=5))
     with journal.open("copy") as j:
         for number in range(11):
             j.append(f"order-{number}", 1, op_id="1")
-    assert "The oldest 5 lost requests are back; pass --full" in run("status", "copy").stdout
+    assert "The oldest 5 lost requests are back. `journal status --full`" in run("status", "copy").stdout
     assert "order-11" in run("status", "copy", "--full").stdout
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from journal.admin import Applied
+from tests.support.cli import printed_command
 from tests.support.refusals import RefusedShop
 
 
@@ -36,8 +37,9 @@ def test_printed_resolution_settles_a_result_that_was_found_after_a_permanent_fa
         shop.work_until_looked_up()
         status = shop.command("status", tmp_path).stdout
         (command,) = (line.strip() for line in status.splitlines() if option in line)
-        assert 'The lookup found: "charge-1"' in status
-        assert command in shop.command("show", tmp_path, "charge").stdout
+        history = shop.command(*printed_command(status, "show")).stdout
+        assert 'The lookup found: "charge-1"' in history
+        assert command in history
 
         assert shop.command(*shlex.split(command)[1:]).exit_code == 0
         shop.work()

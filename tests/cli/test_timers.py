@@ -79,7 +79,7 @@ def test_full_status_lists_every_failing_timer(location: str) -> None:
     with failing_timers(location, [f"order-{number}" for number in range(12)]):
         pass
 
-    assert "aren't shown: 2." in run("status", location).stdout
+    assert "timers that aren't described here (2)" in run("status", location).stdout
     assert run("status", location, "--full").stdout.count("journal cancel-timer") == 12
 
 

@@ -61,7 +61,8 @@ def command_for(remedy: Remedy, location: str) -> str:
         words.insert(3, "--delete")
     if remedy.outcome:
         words.append(_outcome_options(remedy))
-    if remedy.reason:
+    asks_for_reason = remedy.action == "resolve" and remedy.outcome is None
+    if remedy.reason and not asks_for_reason and remedy.action != "retire_owner":  # That command doesn't take one.
         words += ["--reason", shlex.quote(remedy.reason)]
     return " ".join(words)
 

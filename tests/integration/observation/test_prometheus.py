@@ -17,7 +17,7 @@ from journal import AsyncJournal, EffectFailedError, NotPerformed
 from journal.contrib.prometheus import JournalCollector
 from journal.testing import ManualClock
 from tests.conftest import ROOT
-from tests.support.cli import run
+from tests.support.cli import run, run_json
 from tests.support.incident import Invoices
 from tests.support.journals import leave_uncertain
 from tests.support.operators import BY
@@ -41,6 +41,24 @@ def scrape(registry: CollectorRegistry, path: Path) -> dict[str, float]:
 
 def reject() -> None:
     raise NotPerformed("closed on Sundays")
+
+
+def test_metrics_and_json_count_the_same_problems(tmp_path: Path) -> None:
+    with journal.open(tmp_path, create=True) as j:
+        leave_uncertain(j, "charge-1")
+        leave_uncertain(j, "mail-1")
+        j.save_cursor("mails", 0)
+        j.admin.pause("mails", **BY)
+        (family,) = (each for each in JournalCollector(j).collect() if each.name == "journal_problems")
+    (status,) = run_json("status", tmp_path)
+
+    exported = {
+        (each.labels["cursor"], each.labels["reason"], each.labels["needs_operator"]): each.value
+        for each in family.samples
+    }
+    assert exported == {("", "uncertain-effect", "true"): 2, ("mails", "paused", "false"): 1}
+    listed = [(each["reason"], each["count"], each["remedies"][0]["action"]) for each in status["problems"]]
+    assert listed == [*[("uncertain-effect", 1, "resolve_group")] * 2, ("paused", 1, "resume")]
 
 
 def test_metrics_match_the_journal(tmp_path: Path) -> None:

@@ -253,6 +253,20 @@ def test_restore_holds_the_stream_whose_parking_a_release_has_logged(
     assert [(loss["kind"], loss["name"]) for loss in status["lost"]] == [("park", "refused")]
 
 
+def test_status_reports_a_pending_upgrade_until_its_printed_command_has_run(
+    store: str, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    fixture = Fixture(FIRST_STABLE, "backed_up", store)
+    location = new_location(fixture, tmp_path, request)
+    fixture.load(location, tmp_path, migrate=False)
+
+    before = cli.run("status", location)
+    run_command(*cli.printed_command(before.stdout, "store migrate"))
+
+    assert (before.exit_code, before.stdout.startswith("Action required: pending upgrade")) == (1, True)
+    assert "upgrade" not in cli.run("status", location).stdout.replace(location, "")
+
+
 def test_logs_of_a_release_pass_the_audit_before_and_after_this_version_adds_lines(
     backed_up: Fixture, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:

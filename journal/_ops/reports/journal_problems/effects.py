@@ -9,7 +9,7 @@ from typing import Any, Final
 from journal._engine.effects import ledger
 from journal._ops.reports import details, labels
 from journal._ops.reports.effect_states import ADVICE, CONTINUED_ADVICE, state_of
-from journal._ops.reports.journal_problems.survey import CHECKED, IF_IT_HAPPENED, SEE_ALL, Survey, resolution, unlisted
+from journal._ops.reports.journal_problems.survey import CHECKED, Survey, omitted, resolution, unlisted
 from journal.values.admin import Duplicate, EffectDetail, RunningEffect
 from journal.values.problems import Problem, Remedy
 
@@ -22,13 +22,13 @@ _RESOLUTIONS_OF_GROUPS: Final[dict[str | None, tuple[Any, str, str]]] = {
     "proof-rejected": (
         "accepted",
         "result cannot be stored",
-        "If your code uses the result, replace null with its JSON",
+        "To record that they happened",
     ),
     "found-after-restore": ("as-found", "checked the results", "Once you have checked them, accept the found results"),
     "result-lost": (
         "accepted",
         "in the old logs",
-        "If your code uses their results, replace null with JSON of the return type, which each caller then gets",
+        "To record that they happened, all with the same result",
     ),
     "attempt-lost": ("not-performed", CHECKED, "Only if the provider has no record of any of them, let them run again"),
 }
@@ -67,8 +67,6 @@ def _describe_uncertain(survey: Survey, states: list[ledger.State], *, is_contin
         advice = [CONTINUED_ADVICE] if is_continued else [ADVICE[each] for each in sorted(set(map(state_of, effects)))]
         if first.was_resent:
             advice.append(_RESENT_ADVICE)
-        if len(listed) < len(effects):
-            advice.insert(0, SEE_ALL)
         remedies = _resolve_attempt(first) if is_alone else _resolve_group(first, is_continued=is_continued)
         yield Problem(
             reason,
@@ -82,7 +80,7 @@ def _describe_uncertain(survey: Survey, states: list[ledger.State], *, is_contin
             since=min(effect.record.last_at for effect in effects),
             may_have_happened=first.may_have_happened,
             rows=tuple(_row_of(survey, effect) for effect in listed),
-            advice="\n".join(advice),
+            advice="\n".join([*omitted(len(effects) - len(listed)), *advice]),
             remedies=(*(_retire(effect) for effect in effects if effect.silent_owner), *remedies),
         )
     yield from unlisted(reason, len(states) - len(grouped), noun.lower(), needs_operator=not is_continued)
@@ -113,7 +111,7 @@ def _resolve_attempt(effect: EffectDetail) -> Iterator[Remedy]:
         yield Remedy("describe_effect", "To see what the lookup found", {"key": key})
         yield resolution(key, position, "as-found", "If that is a success of this effect, accept it")
     else:
-        yield resolution(key, position, "accepted", IF_IT_HAPPENED)
+        yield resolution(key, position, "accepted", "If it happened")
     if state_of(effect) not in ("result-lost", "proof-rejected"):  # Those have certainly succeeded.
         yield resolution(key, position, "not-performed", "If no attempt succeeded, let it run again")
 

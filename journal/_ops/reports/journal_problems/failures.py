@@ -13,7 +13,7 @@ from journal._engine.effects import ledger
 from journal._engine.effects.after_restore import logged_effects
 from journal._ops.reports import details, labels
 from journal._ops.reports.effect_states import ADVICE, state_of
-from journal._ops.reports.journal_problems.survey import IF_IT_HAPPENED, SEE_ALL, Survey, resolution, unlisted
+from journal._ops.reports.journal_problems.survey import Survey, omitted, resolution, unlisted
 from journal._ops.reports.outages import is_in_outage
 from journal._ops.reports.permanent_failures import IN_DOUBT_ADVICE, REPEATED_ADVICE, UNWANTED_ADVICE, find_failures
 from journal._ops.reports.waiting import failures_max
@@ -82,7 +82,7 @@ def _describe_permanent(survey: Survey) -> Iterator[Problem]:
             error=effects[0].cause,
             key=effects[0].record.key,
             rows=tuple(_row_of(survey, effect) for effect in effects),
-            advice="\n".join([SEE_ALL, *advice] if is_cut or len(effects) < len(states) else advice),
+            advice="\n".join([*omitted(len(states) - len(effects)), *advice]),
             remedies=tuple(Remedy("describe_effect", purpose, {"key": effect.record.key}) for effect in effects),
         )
 
@@ -107,7 +107,7 @@ def _describe_in_doubt(survey: Survey, state: ledger.State) -> Problem:
     advice = [IN_DOUBT_ADVICE]
     if logged_effects.has_lost_success(survey.store, failure.key):
         advice.append(_LOST_SUCCESS)
-    remedies = [resolution(failure.key, failure.position, "accepted", IF_IT_HAPPENED)]
+    remedies = [resolution(failure.key, failure.position, "accepted", "If it happened")]
     if any(cursor.name == consumer and is_in_outage(cursor) for cursor in survey.facts.cursors):
         advice.append("If it didn't happen, leave it until the consumer's outage has ended.")
     elif consumer:

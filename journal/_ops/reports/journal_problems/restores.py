@@ -14,7 +14,7 @@ from journal._engine.log.cursors import read_row
 from journal._engine.log.outbox import count_awaiting_release
 from journal._ops.reports import holds, missing_effects
 from journal._ops.reports.holds import LackingList, Loss
-from journal._ops.reports.journal_problems.survey import CHECKED, SEE_ALL, Survey
+from journal._ops.reports.journal_problems.survey import CHECKED, Survey, omitted
 from journal._ops.reports.restore_steps import RESTORE_STEPS
 from journal._ops.retention.history import read_outcomes
 from journal.values.problems import Problem, Remedy
@@ -27,10 +27,11 @@ _UNCONFIRMED_ADVICE: Final = (
     ),
     "To finish the restore:",
     *(f"{number}. {step}" for number, step in enumerate(RESTORE_STEPS, start=1)),
+    "To see first what would be held, add --dry-run to `journal store confirm-restored`.",
 )
 _CONFIRM: Final = Remedy(
     "confirm_restored",
-    "To confirm it, pass all the old log files. Add --dry-run to see first what would be held",
+    "To confirm it, pass all the old log files",
     {"logs": "old/*"},
     "restored",
 )
@@ -45,9 +46,7 @@ _PASS_LOGGED: Final = Remedy(
 _RELEASE_COMPLETE: Final = Remedy(
     "release", "To release each stream whose lost requests are all back", {}, "resubmitted"
 )
-_ACKNOWLEDGE: Final = Remedy(
-    "acknowledge_lost", "Then acknowledge them all, or replace --lost with the key of one effect", {}, CHECKED
-)
+_ACKNOWLEDGE: Final = Remedy("acknowledge_lost", "Then acknowledge them all", {}, CHECKED)
 
 
 def collect(survey: Survey) -> Iterator[Problem]:
@@ -174,12 +173,12 @@ def _describe_missing(survey: Survey) -> Problem:
     else:
         advice = (
             "The old logs show that these effects may have happened. Repeat their requests if you can, and check "
-            "again. If an effect is still missing, undo it at the provider or decide to keep it."
+            "again. If an effect is still missing, undo it at the provider or decide to keep it. "
+            "To acknowledge only one, pass its key to `journal effects acknowledge`."
         )
         remedies = (_ACKNOWLEDGE,)
     count = facts.missing_effects
-    if len(rows) < count:
-        advice = f"{SEE_ALL}\n{advice}"
+    advice = "\n".join([*omitted(count - len(rows)), advice])
     summary = f"Missing since the restore ({count:,})"
     return Problem("missing-effect", summary, True, count, rows=rows, advice=advice, remedies=remedies)
 

@@ -38,7 +38,7 @@ def collect(survey: Survey) -> Iterator[Problem]:
             f"Waiting outbox entries ({count:,})",
             is_outbox_overdue(facts),
             count,
-            since=facts.at - timedelta(seconds=facts.outbox_seconds),
+            since=facts.at - timedelta(seconds=facts.outbox_seconds) if facts.outbox_seconds else None,
             advice="\n".join(_advise_on_outbox(facts)),
         )
 

@@ -15,8 +15,6 @@ from journal.values.problems import Problem, Remedy
 
 CHECKED: Final = "checked the provider"
 """The suggested reason for a resolution."""
-IF_IT_HAPPENED: Final = "If it happened (replace null with the result's JSON if your code uses it)"
-SEE_ALL: Final = "`journal status --full` lists all of them."
 
 
 class Survey(msgspec.Struct, frozen=True):
@@ -40,7 +38,16 @@ def resolution(key: Any, position: int, outcome: Any, purpose: str) -> Remedy:
     return Remedy("resolve", purpose, {"key": key, "expected_position": position}, CHECKED, outcome)
 
 
+def omitted(count: int) -> list[str]:
+    """Return the paragraph that follows a problem's rows if they leave out `count` things."""
+    return [f"... and {count:,} more, which `journal status --full` lists."] if count > 0 else []
+
+
 def unlisted(reason: str, count: int, noun: str, *, needs_operator: bool) -> list[Problem]:
     """Return a problem for the things that a status only counts, if there are any."""
     summary = f"Further {noun} that aren't described here ({count:,})"
-    return [Problem(reason, summary, needs_operator, count, advice=SEE_ALL)] if count > 0 else []
+    return (
+        [Problem(reason, summary, needs_operator, count, advice="`journal status --full` lists them.")]
+        if count > 0
+        else []
+    )
