@@ -50,6 +50,7 @@ class Problem(msgspec.Struct, _Response, frozen=True, repr_omit_defaults=True):
             - `at-limit`: so many effects are in doubt that no new one begins at `provider`, or else in the consumer.
             - `slow`: `provider` isn't failing, but has more events than its slots can take.
             - `stopped`: the consumer has work but no process, and hasn't been in that state for five minutes yet.
+            - `overdue`: the event has been waiting behind a failure for a week.
             - `parked`, `queued`, `retry-failed`: an operator has parked the event, and may have asked for its retry.
 
             The other problems concern:

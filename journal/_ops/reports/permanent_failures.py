@@ -60,7 +60,7 @@ class Failures(NamedTuple):
     """The permanent failures that an operator can act on, newest first. Their events weren't dismissed or deleted.
 
     Attributes:
-        of_consumers: Those of consumers that certainly didn't happen.
+        of_consumers: Those of events that certainly didn't happen. Under a numeric cursor, their consumer is "".
         in_doubt: Those of consumers or direct calls that may have happened after all.
     """
 
@@ -91,7 +91,7 @@ def find_failures(reader: storage.Reader, indexes: cursor_actions.Indexes, faile
     listed = {state.position for state, _ in _with_open_events(reader, indexes, unhandled)}
     kept = [state for state in unhandled if state.position in listed or not state.record.consumer]
     return Failures(
-        of_consumers=[state for state in kept if state.record.consumer and not state.record.may_have_happened],
+        of_consumers=[state for state in kept if state.record.event_position and not state.record.may_have_happened],
         in_doubt=[state for state in kept if state.record.may_have_happened],
     )
 

@@ -121,7 +121,7 @@ def test_command_and_pages_show_a_wait_but_no_failure(location: Any, concurrency
 def test_wait_of_recover_raises_the_alarm_only_once_a_later_event_has_waited(cloud: Cloud) -> None:
     cloud.sign_up("ann")
     for _ in range(2):
-        cloud.clock.advance(timedelta(days=8))
+        cloud.clock.advance(timedelta(days=3))
         cloud.recover()
     assert cloud.verdict() == ("waiting", False)
     assert (cloud.status().retry_at, cloud.status().unread_seconds) == (cloud.clock.now + HOUR, 0)
@@ -139,11 +139,21 @@ def test_wait_of_a_single_worker_raises_the_alarm_only_once_a_later_event_has_wa
     cloud.sign_up("ann")
     with cloud.consumer(concurrency=1):
         cloud.wait_for_polls(1)
-        cloud.poll_after(timedelta(days=8))
+        cloud.poll_after(timedelta(days=6))
         assert cloud.verdict() == ("waiting", False)
         cloud.sign_up("bob", is_running=False)
         cloud.clock.advance(5 * MINUTE)
         assert cloud.verdict() == ("waiting", True)
+
+
+@pytest.mark.parametrize("concurrency", [1, 2])
+def test_event_that_is_polled_for_a_week_needs_an_operator(cloud: Cloud, concurrency: int) -> None:
+    cloud.sign_up("ann")
+    with cloud.consumer(concurrency):
+        cloud.wait_for_polls(1)
+        cloud.poll_after(timedelta(days=8))
+        assert cloud.verdict() == ("waiting", True)
+        assert "polled for a week" in str(cloud.status().advice)
 
 
 def test_concurrent_consumer_with_many_long_polls_is_green(cloud: Cloud) -> None:
@@ -181,7 +191,7 @@ def test_old_wait_neither_hides_an_outage_nor_makes_it_seem_old(cloud: Cloud) ->
     cloud.sign_up("ann")
     with cloud.consumer():
         cloud.wait_for_polls(1)
-        cloud.poll_after(timedelta(days=8))
+        cloud.poll_after(timedelta(days=6))
         assert cloud.verdict() == ("waiting", False)
         failed = []
         for number in range(2):
