@@ -18,7 +18,8 @@ from journal._base.format.records import (
 )
 from journal._base.format.tables import superseded
 from journal._base.storage import OwnerStatus, Reader, Row, Store
-from journal._engine.effects.ledger import is_found_after_failure, is_unconfirmed_failure
+from journal._engine.effects.ledger import is_found_after_failure, is_permanent, is_unconfirmed_failure, read_state
+from journal._engine.effects.reading import read_current_events
 
 _CODE: Final = re.compile(
     r"(?<![\w/.-])\d+\.\d+\.\d+(?!\.?\d)"  # 5.1.1
@@ -75,6 +76,14 @@ def silent_owner(store: Store, entry: StoredEffectEvent) -> OwnerStatus | None:
         return None
     owner = store.owner_status(entry.owner)
     return owner if owner is not None and owner.is_silent else None
+
+
+def was_resent(reader: Reader, state: Row[StoredEffectEvent]) -> bool:
+    """Return whether an effect was attempted again after a resolution, and needs another one."""
+    if state.record.phase is ACCEPTED or state.record.via is VIA_RESOLVE or is_permanent(state.record):
+        return False
+    entries = (row.record for row in read_current_events(reader, state.record.key, read_state))
+    return any(entry.via is VIA_RESOLVE and entry.phase is FAILED for entry in entries)
 
 
 def error_before(reader: Reader, state: Row[StoredEffectEvent]) -> str | None:

@@ -2,20 +2,15 @@
 
 from __future__ import annotations
 
-import ast
-import re
 from itertools import islice
 from typing import Final, NamedTuple
 
 from journal._base import storage
 from journal._base.codec.text import format_key
 from journal._base.format.tables import LOST_WORK, identity_key
-from journal._base.primitives.holds import hold_key
 from journal._engine.log.streams import read_epochs
 from journal._ops.reports.depth import THOROUGH
 from journal._ops.restore import lost_work
-from journal._ops.restore.lost_work import Holder
-from journal.values.admin import CursorStatus
 
 Loss = dict[str, str | int]
 """A result of `lost_work.describe_lacking`."""
@@ -67,7 +62,6 @@ _ADVICE: Final = {
     "If it was appended before the confirmation, it is listed as an 'other event'. Park and dismiss it then.",
 }
 """What to do about each kind of loss, or each state of a request that has come back differently."""
-_REFUSED_STREAM: Final = re.compile(r"""stream ('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*") is held after a restore""")
 
 
 class LackingList(NamedTuple):
@@ -123,27 +117,3 @@ def current_position(reader: storage.Reader, loss: Loss) -> int | None:
     epoch = read_epochs(reader, {stream})[stream]
     (event,) = reader.get([identity_key(stream, epoch.number, str(loss["op_id"]))])
     return None if event is None else event.position
-
-
-def blocking_holds(reader: storage.Reader, cursor: CursorStatus) -> list[Holder]:
-    """Return the held streams, or the held consumer, for whose release a cursor's event is waiting."""
-    if cursor.reason != "restored":
-        return []
-    candidates: list[Holder] = [(cursor.name, "consumer")]
-    if cursor.stream is not None:
-        candidates.append((cursor.stream, "stream"))
-    # The event may write to another stream, which only the stored error names.
-    if refused := _REFUSED_STREAM.search(cursor.error or ""):
-        candidates.append((ast.literal_eval(refused[1]), "stream"))
-    holders = list(dict.fromkeys(candidates))
-    rows = reader.get([hold_key(*holder) for holder in holders])
-    return [holder for holder, row in zip(holders, rows, strict=True) if row is not None]
-
-
-def describe_blocking(holders: list[Holder], *, blocks_all_streams: bool) -> str:
-    """Return the advice for a cursor that waits for some releases."""
-    names = " and ".join(f"{subject} {name!r}" for name, subject in holders)
-    advice = f"This event waits for the release of {names} after the restore."
-    if blocks_all_streams:
-        advice += " The consumer has stopped here, so its later events wait too, even those of other streams."
-    return advice

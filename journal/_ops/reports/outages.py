@@ -247,14 +247,6 @@ def is_in_outage(status: CursorStatus) -> bool:
     return status.is_running and any(not outage.is_slow for outage in status.outages)
 
 
-def is_explained_by_outage(status: CursorStatus) -> bool:
-    """Return whether the event that a status names only has to wait for the end of an outage."""
-    if not is_in_outage(status) or status.reason == "circuit-open":
-        return is_in_outage(status)
-    event = next((each for each in status.waiting if each.position == status.position), None)
-    return event is not None and status.reason in RETRIED_REASONS and _outage_at(status, event.provider) is not None
-
-
 def outage_of_effect(reader: storage.Reader, cursors: list[CursorStatus], key: StoredKey) -> Outage | None:
     """Return the outage after which a running consumer will retry an effect by itself, if there is one."""
     troubled = {cursor.name: cursor for cursor in cursors if is_in_outage(cursor) and not cursor.is_paused}

@@ -11,6 +11,7 @@ from journal._engine.consumers.repairs.resolutions import needs_resolution
 from journal._engine.effects import ledger
 from journal._engine.log import cursors
 from journal._ops import checks
+from journal._ops.reports.causes import was_resent
 from journal._ops.reports.cursor_facts import CursorFacts
 from journal._ops.reports.failed_events import FailedEvent
 from journal._ops.reports.outages import RETRIED_REASONS, Outages
@@ -49,6 +50,12 @@ def _for_effect(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:
         return
     effect: dict[str, Any] = {"key": problem.key}
     match problem.reason:
+        case "uncertain" | "proof-rejected" if was_resent(facts.store, state):
+            # A resolution must name the new attempt, which the operator's earlier check doesn't cover.
+            effect["expected_position"] = state.position
+            yield Remedy("resolve", "If it happened", effect, _CHECKED, "accepted")
+            if problem.reason == "uncertain":
+                yield Remedy("resolve", "If no attempt succeeded, let it run again", effect, _CHECKED, "not-performed")
         case "uncertain":
             yield Remedy("resolve", "To record the outcome", effect, _CHECKED)
         case "proof-rejected":
@@ -162,7 +169,7 @@ def for_parked(
     if in_doubt:
         purpose = (
             "Its effect may have happened. Check with the provider before you dismiss the event. "
-            "If you can't find out, record that"
+            "If you can't find out, record that its outcome is unknown"
         )
         effect = {"key": in_doubt.key, "expected_position": in_doubt.position}
         yield Remedy("resolve", purpose, effect, _CHECKED, "uncertain")
