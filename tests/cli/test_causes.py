@@ -96,7 +96,7 @@ def test_command_for_a_stuck_consumer_asks_only_about_its_effect(tmp_path: Path,
         effect = j.admin.attention()[0]
         assert (effect.record.phase, effect.cause) == ("uncertain", "OSError: no answer")
 
-    paste(tmp_path, "Consumer 'receipts' is stuck", "resolve", "yes\nchecked\nnull\n" * 2)
+    paste(tmp_path, "Consumer 'receipts'", "resolve", "yes\nchecked\nnull\n" * 2)
 
     assert [each["record"]["key"] for each in run_json("resolve", tmp_path, "--dry-run")] == [f"{key}0"]
 

@@ -116,7 +116,7 @@ def test_status_advises_only_on_the_kinds_that_are_lost(live: Journal) -> None:
     for advice in ("A changed request", "is out of order", "under a new ID", "Resubmit each missing"):
         assert status.count(advice) == 1
     assert "fire_timer" not in status
-    assert "pass --full" not in status
+    assert "--full" not in status
     run_printed_commands()
     assert run("status", "copy").exit_code == 0
 
@@ -159,9 +159,9 @@ def test_status_prints_the_release_for_the_stream_at_which_recover_has_stopped(l
     with confirmed() as j:
         assert j.recover("pay", intents=paying(paid), start="beginning").stopped
 
-    section = run("status", "copy").stdout.split("Consumer 'pay'")[1]
+    section = run("status", "copy").stdout.partition("Consumer 'pay'")[2]
 
-    assert "even those of other streams" in section
+    assert "other streams too" in section
     assert run(*printed_command(section, "store release")).exit_code == 0
     with journal.open("copy", grace=0) as j:
         assert j.recover("pay", intents=paying(paid)).stopped is None
@@ -185,9 +185,9 @@ def test_status_prints_the_release_for_a_stream_that_has_refused_a_consumer(
         with j.consumer("stock", intents=intents, start="beginning", concurrency=concurrency):
             wait_until(lambda: any(cursor.reason == "restored" for cursor in j.admin.consumers()))
 
-    section = run("status", "copy").stdout.split("Consumer 'stock'")[1]
+    section = run("status", "copy").stdout.partition("Consumer 'stock'")[2]
 
-    assert ("even those of other streams" in section) == (concurrency == 1)
+    assert ("other streams too" in section) == (concurrency == 1)
     assert "journal park" not in section
     assert "journal dismiss" not in section
     assert run(*printed_command(section, "store release")).exit_code == 0

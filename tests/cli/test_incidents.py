@@ -20,11 +20,11 @@ from tests.support.incident import Invoices, Outage
 def test_outage_is_one_group_that_one_command_retries(invoices: Invoices, command: Command) -> None:
     invoices.fail("in-1", "in-2", "in-3", failure=PermissionError)
     invoices.fail("lost")
-    (group,) = set(re.findall(r"Group: +(\w+)\n", command("status").stdout))
+    (group,) = set(re.findall(r" UTC  (\w+)  ", command("status").stdout))
     resend = f"resolve --all --failed --group {group} --not-performed refused --resend"
 
     assert "now paused" in command("pause collect --reason outage --actor ann").stdout
-    assert "Paused:   by ann" in command("status").stdout
+    assert "Paused by ann" in command("status").stdout
     assert len(command(f"{resend} --dry-run --json").stdout.splitlines()) == 3
     assert "queued 3 effects to be sent again" in command(f"{resend} --reason fixed").stdout
     invoices.recover()
@@ -116,7 +116,7 @@ def test_restore_is_confirmed_after_showing_what_it_affects(invoices: Invoices, 
 def test_long_lists_are_shortened_unless_full(invoices: Invoices, command: Command) -> None:
     invoices.fail(*(f"in-{number}" for number in range(12)))
 
-    assert "and 2 more; pass --full" in command("status", 1).stdout
+    assert "and 2 more, which `journal status --full` lists" in command("status", 1).stdout
     assert command("status --full", 1).stdout.count('["charge",') == 12
 
 

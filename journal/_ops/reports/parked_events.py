@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from itertools import chain
 from typing import Final
 
 from msgspec.structs import replace
@@ -16,7 +17,7 @@ from journal._ops.reports.cursor_advice import join_paragraphs
 from journal._ops.reports.cursor_facts import WAITING_NANOSECONDS_MAX, CursorFacts
 from journal._ops.reports.waiting import FailedRetries
 from journal.values.admin import CursorAction
-from journal.values.problems import Problem
+from journal.values.problems import Problem, Remedy
 
 _PROBLEMS: Final = {
     "park": ("parked", "An event is parked"),
@@ -48,6 +49,8 @@ def find_parked(facts: CursorFacts, parked: tuple[CursorAction, ...], *, is_in_o
     selected.sort(key=lambda last: not needs_operator(last) and last.at > long_ago)
     for number, last in enumerate(selected):
         offers = remedies.for_parked(facts, last, may_dismiss=may_dismiss, blocks_retries=last.position in behind)
+        if number == 0 and facts.selection.stream is None:
+            offers = chain(offers, _for_all(facts.name, parked, may_dismiss=may_dismiss))
         yield facts.problem(
             *_PROBLEMS[last.action],
             needs_operator=needs_operator(last) or last.at <= long_ago,
@@ -65,3 +68,14 @@ def find_parked(facts: CursorFacts, parked: tuple[CursorAction, ...], *, is_in_o
             ),
             remedies=tuple(offers) if number < facts.selection.limit else (),  # Their checks take some reads.
         )
+
+
+def _for_all(name: str, parked: tuple[CursorAction, ...], *, may_dismiss: bool) -> Iterator[Remedy]:
+    """Offer to finish all the repairs that wait for an operator at once, if there are several."""
+    count = sum(1 for last in parked if needs_operator(last) or last.waits_for)
+    if count > 1 and any(map(needs_operator, parked)):
+        verb = "retry or dismiss" if may_dismiss else "retry"
+        purpose = f"To {verb} the {count:,} that were resolved, or whose retry has failed or is blocked"
+        yield Remedy("retry_all", purpose, {"name": name}, "fixed")
+        if may_dismiss:
+            yield Remedy("dismiss_all", purpose, {"name": name}, "no longer needed")

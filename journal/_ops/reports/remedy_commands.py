@@ -20,6 +20,8 @@ _COMMANDS: Final[dict[str, tuple[str, dict[str, str]]]] = {
         "retry {path}",
         {"name": "{quoted}", "stream": "--stream={quoted} --resend", "dry_run": "--dry-run"},
     ),
+    "retry_all": ("retry {path}", {"name": "{quoted} --all"}),
+    "dismiss_all": ("dismiss {path}", {"name": "{quoted} --all"}),
     "pause": ("pause {path}", {"name": "{quoted}"}),
     "resume": ("resume {path}", {"name": "{quoted}"}),
     "move_cursor": (

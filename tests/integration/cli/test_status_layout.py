@@ -51,7 +51,7 @@ def run_each_command(output: str, folder: Path) -> list[str]:
             "Action required: 1 uncertain effect, 1 stuck consumer.",
             ["resolve", "park", "dismiss", "resolve"],
         ),
-        ("outage", "Action required: 1 stuck consumer. 'hooks': TimeoutError: no answer", ["show", "retry"]),
+        ("outage", "Action required: 1 stuck consumer. 'hooks': The consumer has reached its", ["retry", "show"]),
         ("failing_timer", "Action required: 1 failing timer.", ["cancel-timer"]),
         ("restore", "Action required: unconfirmed restore.", ["store"]),
     ],

@@ -180,5 +180,5 @@ def roll_back_and_deploy_again(deployment: Deployment) -> None:
     deployment.kill(OLD)
     deployment.check_books(begun)
     parked = cli.run("status", deployment.url, "--stream", f"advert-{fresh}").stdout
-    deployment.follow(parked.partition("Parked events")[2], "retry")
+    deployment.follow(parked.partition("An event is parked")[2], "retry")
     deployment.check_books(fresh)

@@ -279,7 +279,7 @@ def test_nothing_is_given_up_after_a_pause_of_four_days_and_a_minute_of_failures
     with python("sender.py") as sender:
         with journal.open(JOURNAL) as j:
             wait_until(lambda: j.admin.consumers()[0].is_running)
-        assert "Paused:   by eve" in read_status()
+        assert "Paused by eve" in read_status()
         assert not endpoints.keys["bob"]
         assert cli.run("resume", JOURNAL, "deliver", "--reason", "done").exit_code == 0
         wait_until(lambda: len(endpoints.keys["bob"]) >= 60)  # No delay of the guide is shorter than a second.

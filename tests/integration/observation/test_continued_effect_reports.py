@@ -87,7 +87,7 @@ def test_losing_all_of_a_rare_kind_needs_an_operator(location: Any) -> None:
     result = run("status", location)
     assert result.exit_code == 1
     assert result.stdout.startswith(alarm)
-    assert "'mail' (ten in a row)\n  Error:    TimeoutError: no answer\n" in result.stdout
+    assert "'mail' failed ten times in a row\n  Error:    TimeoutError: no answer\n" in result.stdout
 
     paste(result.stdout, location, "--uncertain")
     assert run("status", location).exit_code == 0

@@ -83,7 +83,7 @@ def test_status_names_the_provider_and_does_not_claim_that_every_stream_waits(ai
 
     output = " ".join(run("status", location).stdout.split())
 
-    assert "Outage: 7 streams wait for provider 'payments', which is at its in-doubt limit (as of" in output
+    assert "Consumer 'trips': 7 streams wait for provider 'payments', which is at its in-doubt limit" in output
     assert "even for healthy streams" not in output
     (cursor,) = json.loads(run("status", location, "--json").stdout)["cursors"]
     assert cursor["open_circuits"] == [{"provider": "payments", "waiting_groups": 3, "is_at_limit": True}]
@@ -121,7 +121,7 @@ def test_oldest_event_that_waits_needs_an_operator_after_five_minutes(airline: A
         assert (airline.status().reason, airline.status().is_stuck) == ("circuit-open", True)
 
         with mounted(airline.j) as client:
-            headline = "'trips': 1 stream waits for provider 'payments', which keeps failing."
+            headline = "'trips': 1 stream waits for provider 'payments', which keeps failing"
             assert headline in html.unescape(client.get("").text)
 
 
@@ -193,8 +193,8 @@ def test_failed_events_name_their_providers_although_no_other_event_waits(airlin
 
     output = run("status", location).stdout
 
-    assert "Provider: this event has failed at 'payments'" in output
-    assert re.search(r"^ *ann .* payments +TimeoutError", output, re.MULTILINE)
+    assert "Provider: 'payments'" in output
+    assert re.search(r"Provider: 'payments'\n  Event: .* in stream 'ann' .*\n.*\n  Error: +TimeoutError", output)
 
 
 def test_error_in_intents_is_not_blamed_on_the_provider_of_an_earlier_try(airline: Airline) -> None:

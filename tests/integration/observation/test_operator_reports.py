@@ -77,7 +77,9 @@ def test_alarm_shows_the_latest_error_despite_cancellations(j: Journal, location
     assert j.admin.status().latest_errors == {"charge": "DeclinedError: key expired"}
     assert "The latest error is <code><bdi>DeclinedError: key expired" in page(j)
     j.close()
-    assert "'charge' (ten in a row)\n  Error:    DeclinedError: key expired\n" in run("status", location).stdout
+    assert (
+        "'charge' failed ten times in a row\n  Error:    DeclinedError: key expired\n" in run("status", location).stdout
+    )
     assert run_json("status", location)[0]["latest_errors"] == {"charge": "DeclinedError: key expired"}
 
 

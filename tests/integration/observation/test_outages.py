@@ -106,7 +106,7 @@ def test_outage_offers_to_park_or_dismiss_only_for_one_stream(airline: Airline) 
         whole, page = status(airline), client.get("consumer?name=trips").text
         one_stream, its_page = status(airline, "--stream=ann"), client.get("consumer?name=trips&stream=ann").text
 
-    assert "Parked events" in whole
+    assert "An event is parked" in whole
     assert {command.split()[1] for command in commands_in(whole)} == {"show", "retry"}
     assert {"park", "dismiss"} <= {command.split()[1] for command in commands_in(one_stream)}
     for offer in ("Park the event", "Dismiss a parked event"):
@@ -122,9 +122,9 @@ def test_status_and_metrics_give_the_same_total(airline: Airline) -> None:
         airline.wait_for_failure("gone")
         output = prose(airline)
 
-    assert "Outage: 30 streams wait for provider 'payments', which keeps failing." in output
-    assert "Blocked: 1 other stream " in output
-    assert "There is nothing to do here about the outage." in output
+    assert "Consumer 'trips': 30 streams wait for provider 'payments', which keeps failing" in output
+    assert "in stream 'gone'" in output
+    assert "the consumer will catch up by itself." in output
 
 
 def test_partial_outage_is_reported_while_its_circuit_is_closed(airline: Airline) -> None:

@@ -110,11 +110,10 @@ def test_command_and_pages_show_a_wait_but_no_failure(location: Any, concurrency
     results = [run("status", location), run("status", location, "--stream", "ann")]
 
     assert [result.exit_code for result in results] == [0, 0]
-    assert "has no failed events" in results[1].stdout
+    assert results[1].stdout.startswith("No action required")
     assert 'class="headline accepted"' in overview
     for text in (*pages, *(" ".join(result.stdout.split()) for result in results)):
         assert "1 event is not ready" in text
-        assert "Next poll" in text
         assert [word for word in ALARMING_WORDS if word in text] == []
 
 
