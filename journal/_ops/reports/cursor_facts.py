@@ -91,6 +91,12 @@ class CursorFacts:
         return {each.event_position for each in own if each.phase is records.UNCERTAIN or ledger.has_succeeded(each)}
 
     @cached_property
+    def in_doubt(self) -> set[int]:
+        """The events with an unfinished effect that may have happened."""
+        own = (each for each in self.effects if each.consumer in (self.name, ""))
+        return {each.event_position for each in own if ledger.may_have_happened(each)}
+
+    @cached_property
     def after_poll(self) -> Committed | None:
         """The first unread event behind the one at which the whole cursor has stopped to poll."""
         return self._next_event(max(self.poll.position, self.row.last_read))[0] if self.poll else None

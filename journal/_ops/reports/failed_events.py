@@ -53,9 +53,8 @@ def _describe(
     facts: CursorFacts, problem: Problem, failure: records.ConsumerFailure, row: records.FailedRow | None = None
 ) -> FailedEvent:
     state = ledger.read_effect(facts.store, failure.key) if failure.key else None
-    own = (each for each in facts.effects if each.event_position == problem.position)
-    has_doubt = any(ledger.may_have_happened(each) for each in own if each.consumer in (facts.name, ""))
-    problem = replace(problem, attempts=failure.count, may_have_happened=has_doubt or ledger.is_open(state))
+    is_in_doubt = problem.position in facts.in_doubt or ledger.is_open(state)
+    problem = replace(problem, attempts=failure.count, may_have_happened=is_in_doubt)
     delay_ends_at = delays.read_end(facts.store, failure, facts.now)
     return FailedEvent(with_cause(facts, problem, failure, state), state, delay_ends_at, row)
 

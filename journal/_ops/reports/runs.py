@@ -136,7 +136,7 @@ def _current_runs(rows: list[storage.Row], counts: Callable[[StoredEffectEvent],
         entry = row.record
         if isinstance(entry, PrunedRecord):  # It may have been a success.
             runs.clear()
-        elif isinstance(entry, StoredEffectEvent) and entry.via is not None:
+        elif isinstance(entry, StoredEffectEvent) and entry.via is not None and (counts(entry) or _ends_run(entry)):
             for name in names_in(decode_key(entry.key)):
                 # A dead tenant's old events expire together, although other tenants' later events have succeeded.
                 is_overtaken = entry.consumer and entry.event_position < last_successful_event[name]

@@ -231,3 +231,12 @@ def test_search_behind_many_reset_events_uses_the_streams_unless_they_are_many_t
         j.append(f"order-{number}", {}, op_id="later")
     assert only_cursor(j).reason == "distant"
     assert only_cursor(j).lag_seconds > 0
+
+
+def test_cursor_after_the_last_event_of_many_streams_is_not_distant(j: Journal) -> None:
+    for number in range(251):
+        last = j.append(f"order-{number}", {}, op_id="placed")
+    j.append_all("drafts", [(str(number), number) for number in range(1_000)])
+    j.store.reset("drafts")
+    j.save_cursor("finished", last.position)
+    assert (only_cursor(j).problems, only_cursor(j).lag_seconds) == ((), 0)
