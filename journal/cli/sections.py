@@ -25,7 +25,8 @@ _LABEL_COLUMNS: Final = 9
 
 def print_section(title: str, facts: Facts | None = None) -> None:
     """Start a section."""
-    print(f"\n{escape(title)}")
+    print()
+    print_wrapped(title)
     print_facts(facts or {})
 
 
