@@ -187,7 +187,7 @@ def test_status_prints_the_release_for_a_stream_that_has_refused_a_consumer(
 
     section = run("status", "copy").stdout.partition("Consumer 'stock'")[2]
 
-    assert ("other streams too" in section) == (concurrency == 1)
+    assert ("other streams too" in section.rpartition("Consumer 'stock'")[2]) == (concurrency == 1)
     assert "journal park" not in section
     assert "journal dismiss" not in section
     assert run(*printed_command(section, "store release")).exit_code == 0

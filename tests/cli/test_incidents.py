@@ -82,7 +82,8 @@ def test_malformed_command_changes_nothing(invoices: Invoices, command: Command,
 
 def test_known_duplicate_is_listed_until_it_is_acknowledged(invoices: Invoices, command: Command) -> None:
     key = shlex.quote(json.dumps(invoices.duplicate("a")))
-    assert '"ch-late"' in command("status", 1).stdout
+    assert "An effect has happened twice" in command("status", 1).stdout
+    assert '"ch-late"' in command(f"show {key}").stdout
     assert json.loads(command("effects --duplicates --json", 1).stdout)["result"] == "ch-late"
     assert json.loads(command("effects --find ch-late --json").stdout)["proof"] == "ch-1"
 

@@ -118,8 +118,9 @@ def test_late_success_is_reported_until_the_printed_command_acknowledges_it(agen
     for text in (status.stdout, run("effects", restored, "--duplicates").stdout, *pages):
         assert "succeeded after it was compensated" in text
 
+    assert "Missing since the restore (1)" in status.stdout  # The tickets were sent too.
     run(*printed_command(status.stdout, "effects acknowledge"))
     status = run("status", restored)
-    assert "Missing since the restore (1)" in status.stdout  # The tickets were sent too.
+    assert status.stdout.startswith("Action required: 1 duplicate effect.")
     run(*printed_command(status.stdout, "effects acknowledge"))
     assert run("status", restored).exit_code == 0

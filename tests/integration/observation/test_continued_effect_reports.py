@@ -106,9 +106,13 @@ def test_continued_effects_do_not_crowd_out_an_uncertain_charge(tmp_path: Path) 
     output = run("status", tmp_path).stdout
 
     assert output.startswith("Action required: 1 uncertain effect.")
-    assert output.index("Uncertain effects (1)") < output.index("by the bank") < output.index("block nothing (60)")
-    assert "(at least 50 effects)" in output
-    assert "(60 effects)" in run("status", tmp_path, "--full").stdout
+    assert (
+        output.index("Uncertain effects (1)")
+        < output.index("by the bank")
+        < output.index("block nothing (at least 50)")
+    )
+    assert "aren't described here (10)" in output
+    assert "block nothing (60)" in run("status", tmp_path, "--full").stdout
 
 
 def test_continued_effects_do_not_take_the_headline_from_a_stuck_consumer(location: Any) -> None:

@@ -47,7 +47,7 @@ def test_metrics_and_json_count_the_same_problems(tmp_path: Path) -> None:
     with journal.open(tmp_path, create=True) as j:
         leave_uncertain(j, "charge-1")
         leave_uncertain(j, "mail-1")
-        j.save_cursor("mails", 0)
+        j.recover("mails", intents=lambda _: [], start="end")
         j.admin.pause("mails", **BY)
         (family,) = (each for each in JournalCollector(j).collect() if each.name == "journal_problems")
     (status,) = run_json("status", tmp_path)
