@@ -18,6 +18,7 @@ class Backoff(msgspec.Struct, frozen=True):
         provider: The `Intent.provider` of the effect at which it has failed, if any.
         is_poll: Whether nothing has failed, and the event only isn't ready.
         is_urgent: Whether it goes before all other retries once it is due, because an operator is waiting for it.
+        starts_as_new: Whether it counts against no provider, and joins the ready queue instead of a lane once it's due.
     """
 
     due: float
@@ -25,6 +26,7 @@ class Backoff(msgspec.Struct, frozen=True):
     provider: str | None = None
     is_poll: bool = False
     is_urgent: bool = False
+    starts_as_new: bool = False
 
 
 class Backoffs:

@@ -7,6 +7,7 @@ Each public call has a module here:
 
     recover         `recover` with a position: one walk of `recovery.walker`
     named_recovery  `recover` with a name: `rounds` until the first stop, on a cursor without an owner
+    batch           `recover` with `keep_going`: owns the cursor, and runs the walk of `concurrent` until it is idle
     consume         `consumer`: `rounds` with one worker, and otherwise the endless walk of `concurrent`
     project         `projection`: each round applies one of the `pages` to a read model
 

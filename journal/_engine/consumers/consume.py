@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from journal._base.primitives.requests import IDLE_POLL_SECONDS, Context, PollDelay, Read, Steps
 from journal._base.support.imports import import_late
+from journal._engine.consumers.concurrent.policy import Policy
 from journal._engine.consumers.control import Control
 from journal._engine.consumers.loop import Consumer, Restart
 from journal._engine.consumers.progress.delays import RememberedStop
@@ -57,9 +58,8 @@ class EffectConsumer(Consumer):
 
     def _advance(self) -> Steps[Stop | Restart | None]:
         if self._coordinator is not None:
-            coordinator = self._coordinator(
-                self._ctx, self._hooks, self._options, self._cursor, self.control, self._retry
-            )
+            policy = Policy(self._ctx, self._retry)
+            coordinator = self._coordinator(self._ctx, self._hooks, self._options, self._cursor, self.control, policy)
             return (yield from coordinator.walk())
         actions = self._rounds.actions
         is_first = not self._has_read_actions

@@ -42,7 +42,7 @@ from recovery.retry import Retry
 
 RETRY_DEFAULT: Final = Retry()
 
-_STANDBY_SECONDS: Final = 0.25
+STANDBY_SECONDS: Final = 0.25
 """How soon a consumer notices that the cursor's owner has ended."""
 _OUTAGE_SECONDS: Final = 1.0
 """The pause after an error that could not be stored. It bounds the rate of log lines."""
@@ -141,7 +141,7 @@ class Consumer(ABC):
 
     def _lead(self) -> Steps[None]:
         """Stand by until the cursor is free, and then run rounds until it has to be claimed again."""
-        standby = PollDelay(math.inf, _STANDBY_SECONDS)
+        standby = PollDelay(math.inf, STANDBY_SECONDS)
         while not (yield from self._cursor.claim()):
             yield standby
             if self.control.is_stopping():

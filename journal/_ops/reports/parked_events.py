@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from journal._base.codec.text import one_line
 from journal._base.support.times import to_datetime
+from journal._engine.log.cursors import keeps_going
 from journal._ops.reports import remedies
 from journal._ops.reports.action_lists import action_of, needs_operator
 from journal._ops.reports.cursor_advice import join_paragraphs
@@ -51,9 +52,10 @@ def find_parked(facts: CursorFacts, parked: tuple[CursorAction, ...], *, is_in_o
         offers = remedies.for_parked(facts, last, may_dismiss=may_dismiss, blocks_retries=last.position in behind)
         if number == 0 and facts.selection.stream is None:
             offers = chain(offers, _for_all(facts.name, parked, may_dismiss=may_dismiss))
+        is_left_by_script = keeps_going(facts.row) and last.action != "retry"
         yield facts.problem(
             *_PROBLEMS[last.action],
-            needs_operator=needs_operator(last) or last.at <= long_ago,
+            needs_operator=needs_operator(last) or last.at <= long_ago or is_left_by_script,
             error=last.error,
             stream=last.stream,
             op_id=last.op_id,

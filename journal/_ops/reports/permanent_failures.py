@@ -126,10 +126,10 @@ def _with_open_events(
             row = resolutions.cursor_of(reader, states[0].record)
             if row is None:
                 continue
-            positions = {state.record.event_position for state in states}
             index = cursor_actions.read_index(reader, name, indexes)
+            # Dismissed failures pile up over the years, so leave them out before reading anything about their events.
+            positions = {state.record.event_position for state in states} - (index.passed - index.parked)
             passed = cursor_actions.read_lasts(reader, name, positions, index)
-            positions -= {position for position, last in passed.items() if last.action == "dismiss"}
             readable = {position for position, _ in resolutions.readable_events(reader, row.stream, positions)}
             for state in states:
                 if state.record.event_position in readable:

@@ -22,7 +22,7 @@ def log() -> RecordingLogger:
 def airline(open_journal: Callable[..., Journal], log: RecordingLogger, monkeypatch: pytest.MonkeyPatch) -> Airline:
     # Probes are usually a minute apart at most, which would hide that a healthy event has waited for one.
     monkeypatch.setattr(
-        "journal._engine.consumers.concurrent.coordinator._pause", lambda _, retry, count: retry.delay(count)
+        "journal._engine.consumers.concurrent.policy.Policy.pause", lambda policy, count: policy._retry.delay(count)
     )
     monkeypatch.setattr("recovery.scheduling.breaker.PROBE_DELAY_SECONDS_MAX", HOUR)
     return Airline(open_journal(logger=log), log)

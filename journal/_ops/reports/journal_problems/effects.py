@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any, Final
 
+from journal._base.codec.keys import encode_key
 from journal._engine.effects import ledger
 from journal._ops.reports import details, labels
 from journal._ops.reports.effect_states import ADVICE, CONTINUED_ADVICE, state_of
@@ -57,6 +58,7 @@ def _describe_uncertain(survey: Survey, states: list[ledger.State], *, is_contin
     grouped = states[: survey.depth.continued if is_continued else survey.depth.uncertain]
     is_cut = len(grouped) < len(states)
     groups: defaultdict[object, list[EffectDetail]] = defaultdict(list)
+    urgent = {state.record.key for state in states if not is_continued or state.record.consumer in survey.scripts}
     for state in grouped:
         effect = details.effect_detail(survey.store, state, survey.indexes)
         groups[effect.record.key if _needs_own_resolution(effect) else (None, effect.group)].append(effect)
@@ -71,7 +73,7 @@ def _describe_uncertain(survey: Survey, states: list[ledger.State], *, is_contin
         yield Problem(
             reason,
             f"{noun} ({'at least ' if is_cut and not is_alone else ''}{len(effects):,})",
-            not is_continued,
+            any(encode_key(effect.record.key) in urgent for effect in effects),
             len(effects),
             is_lower_bound=is_cut and not is_alone,
             error=first.cause,
@@ -83,7 +85,8 @@ def _describe_uncertain(survey: Survey, states: list[ledger.State], *, is_contin
             advice="\n".join([*omitted(len(effects) - len(listed)), *advice]),
             remedies=(*(_retire(effect) for effect in effects if effect.silent_owner), *remedies),
         )
-    yield from unlisted(reason, len(states) - len(grouped), noun.lower(), needs_operator=not is_continued)
+    rest = states[len(grouped) :]
+    yield from unlisted(reason, len(rest), noun.lower(), needs_operator=any(each.record.key in urgent for each in rest))
 
 
 def _needs_own_resolution(effect: EffectDetail) -> bool:

@@ -56,7 +56,8 @@ def _resend_unwanted(name: str, groups: list[str]) -> Iterator[Remedy]:
 
 def _describe_permanent(survey: Survey) -> Iterator[Problem]:
     is_complete = survey.depth.listed is None
-    searched = None if is_complete else survey.depth.failed or failures_max(survey.store)
+    # A script's rejection raises an alarm, so it must be found however many dismissed ones come before it.
+    searched = None if is_complete or survey.scripts else survey.depth.failed or failures_max(survey.store)
     found = find_failures(survey.store, survey.indexes, searched)
     is_cut = searched is not None and any(found) and _has_more_failures(survey, searched)
 
@@ -64,7 +65,9 @@ def _describe_permanent(survey: Survey) -> Iterator[Problem]:
     in_doubt = found.in_doubt[:limit]
     yield from (_describe_in_doubt(survey, state) for state in in_doubt)
     noun = "failures in doubt"
-    yield from unlisted("failed-in-doubt", len(found.in_doubt) - len(in_doubt), noun, needs_operator=False)
+    rest = found.in_doubt[len(in_doubt) :]
+    is_urgent = any(state.record.consumer in survey.scripts for state in rest)
+    yield from unlisted("failed-in-doubt", len(rest), noun, needs_operator=is_urgent)
 
     by_consumer = defaultdict(list)
     for state in found.of_consumers:
@@ -76,6 +79,7 @@ def _describe_permanent(survey: Survey) -> Iterator[Problem]:
         yield Problem(
             "permanent-failure",
             f"Permanent failures ({'at least ' if is_cut else ''}{len(states):,}, not retried)",
+            needs_operator=name in survey.scripts,
             count=len(states),
             is_lower_bound=is_cut,
             consumer=name or None,
@@ -120,6 +124,7 @@ def _describe_in_doubt(survey: Survey, state: ledger.State) -> Problem:
     return Problem(
         "failed-in-doubt",
         "A failed effect may have happened",
+        needs_operator=consumer in survey.scripts,
         consumer=consumer or None,
         error=failure.error,
         key=failure.key,

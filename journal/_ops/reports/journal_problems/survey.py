@@ -23,6 +23,8 @@ class Survey(msgspec.Struct, frozen=True):
     Attributes:
         facts: The status, which doesn't have its problems yet.
         uncertain: The effects that `facts.uncertain` counts.
+        scripts: The cursors of `recover` with `keep_going`. Nobody watches the metrics of a script, so everything that
+            it won't finish by itself needs an operator, even if it blocks nothing.
     """
 
     store: Store
@@ -31,6 +33,7 @@ class Survey(msgspec.Struct, frozen=True):
     depth: Depth
     facts: Status
     uncertain: list[ledger.State]
+    scripts: frozenset[str]
 
 
 def resolution(key: Any, position: int, outcome: Any, purpose: str) -> Remedy:

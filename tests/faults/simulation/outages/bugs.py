@@ -42,9 +42,9 @@ def _also_blame_consumer(
     **options: Any,
 ) -> None:
     if backoff.provider is not None and not turn.is_retry:
-        scheduler._breaker.note_failure()
+        scheduler.breaker.note_failure()
         if turn.is_probe:
-            scheduler._breaker.note_failed_probe(now, retry_after)
+            scheduler.breaker.note_failed_probe(now, retry_after)
     real(scheduler, turn, backoff, now, retry_after, **options)
 
 
