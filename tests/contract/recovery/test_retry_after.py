@@ -328,8 +328,7 @@ def test_consumer_whose_processes_die_is_not_crashing_during_the_delay(tmp_path:
 
         clock.advance(3599)
 
-        status = status_of(j)
-        assert (status.reason, status.is_stuck) == ("failed", False)
+        assert [problem.reason for problem in status_of(j).problems] == ["unattended", "failed"]
 
 
 @pytest.mark.parametrize("form", [int, str])
