@@ -75,7 +75,9 @@ def is_duplicate(late: StoredEffectEvent, state: Row[StoredEffectEvent]) -> bool
         return is_success(late)
     if state.record.phase is records.FAILED and not ledger.is_open(state):
         return is_success(late) and late.first_at == state.record.first_at
-    if late.guarantee is not records.AT_MOST_ONCE:
+    # A provider only ignores an exact repeat. Of an effect and its correction, it may have performed either or both.
+    was_replaced = state.record.corrected_by > late.event_position > 0
+    if late.guarantee is not records.AT_MOST_ONCE and not was_replaced:
         return False
     return is_success(late) and not is_same_attempt(late, state.record)
 

@@ -11,7 +11,15 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from journal._base.format.records import CLEARED, OUT_OF_TIME, UNWANTED, VIA_RESOLVE, GiveUpCause, StoredEffectEvent
+from journal._base.format.records import (
+    CLEARED,
+    HANDLED,
+    OUT_OF_TIME,
+    UNWANTED,
+    VIA_RESOLVE,
+    GiveUpCause,
+    StoredEffectEvent,
+)
 from journal._base.primitives.requests import Log, Steps
 from journal._base.storage import Receipt
 from journal._base.support.sizes import TEXT_CHARS_MAX
@@ -107,7 +115,7 @@ def record(
     result = yield from write
     if not isinstance(result, Receipt):
         yield from intents.check_rejection(call, write, result)
-    elif may_have_happened:
+    elif may_have_happened and reason != HANDLED:
         advice = "an attempt may have succeeded; check the provider's records, and resolve it if one did"
         yield Log("warning", "effect_failed_in_doubt", {"key": call.key, "error": error, "advice": advice})
 

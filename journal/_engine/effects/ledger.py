@@ -119,7 +119,7 @@ def restart(
     """
     check_transition(last.phase, first.phase, first.guarantee, None)
     if last.phase is records.CLEARED:
-        return msgspec.structs.replace(first, previous=position)
+        return msgspec.structs.replace(first, previous=position, corrected_by=last.corrected_by)
     has_certainly_failed = last.via is records.VIA_RUN and not may_have_happened(last)
     is_forgotten = has_certainly_failed and 0 < window <= first.at - last.at
     return msgspec.structs.replace(
@@ -134,7 +134,24 @@ def restart(
         may_have_happened=may_have_happened(last),
         reason=PROOF_REJECTED if has_succeeded(last) else None,
         first_attempts=first_attempts(last),
+        corrected_by=_corrected_by(last, first),
     )
+
+
+def are_different_requests(first: bytes | None, second: bytes | None) -> bool:
+    """Return whether two fingerprints conflict. A call without a `request` conflicts with no other."""
+    if first is None or second is None:
+        return False
+    return first != second
+
+
+def changes_request(last: records.StoredEffectEvent, request: bytes | None) -> bool:
+    """Return whether a call with this fingerprint would replace the request of the effect's last record."""
+    return last.phase is not records.CLEARED and are_different_requests(last.request, request)
+
+
+def _corrected_by(last: records.StoredEffectEvent, first: records.StoredEffectEvent) -> int:
+    return first.event_position if changes_request(last, first.request) else last.corrected_by
 
 
 def first_attempts(last: records.StoredEffectEvent) -> tuple[tuple[int, int], ...]:
@@ -165,18 +182,21 @@ def give_up(
     failure = msgspec.structs.replace(
         first, phase=records.FAILED, via=records.VIA_RUN, attempts=0, not_after=0, reason=reason, error=error
     )
-    if state is None or state.record.phase is records.CLEARED:
-        return msgspec.structs.replace(failure, previous=state.position if state else 0, gave_up=cause)
+    if state is None:
+        return msgspec.structs.replace(failure, gave_up=cause)
     last = state.record
+    failure = msgspec.structs.replace(
+        failure, previous=state.position, gave_up=cause, corrected_by=_corrected_by(last, first)
+    )
+    if last.phase is records.CLEARED:
+        return failure
     return msgspec.structs.replace(
         failure,
-        previous=state.position,
         first_at=last.first_at,
         attempts=last.attempts,
         started_at=started_at(last),
         request=first.request or last.request,
         first_attempts=first_attempts(last),
-        gave_up=cause,
     )
 
 
@@ -222,6 +242,7 @@ def follow(
         consumer=last.consumer,
         stream_hash=last.stream_hash,
         first_attempts=last.first_attempts,
+        corrected_by=last.corrected_by,
     )
 
 

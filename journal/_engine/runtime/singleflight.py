@@ -21,7 +21,7 @@ import msgspec
 from journal._base.format.records import StoredEffectEvent
 from journal._base.primitives.requests import Acquire, CallbackError
 from journal._base.support.marks import AFTER_ACTION, AFTER_COMMIT, add_mark, unmark_if_older
-from journal._engine.effects.calls import are_different_requests
+from journal._engine.effects.ledger import are_different_requests
 from journal.errors import EffectConflictError, EffectInFlightError, JournalClosedError
 
 

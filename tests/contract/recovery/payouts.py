@@ -1,45 +1,99 @@
-"""The service in the tests of the cursor of `recover`."""
+"""A payout job whose rows can be corrected, and the bank that it pays through."""
 
-from collections.abc import Callable
+from datetime import timedelta
 from functools import partial
-from typing import Any
 
-from journal import Committed, Intent, Journal, NotPerformed, Settled
-from tests.support.stubs import raising
+import journal
+from journal import Intent, NotPerformed
 
-MANY = 4
-BY: dict[str, Any] = {"actor": "eve", "reason": "test"}
+BY = {"actor": "ann", "reason": "checked with the bank"}
+KEY = ("pay", "bob")
+GRACE = timedelta(seconds=61)
+
+
+class RejectedError(Exception):
+    """The bank has refused a payout for good."""
 
 
 class Payouts:
-    """Pays each seller. `during` has the functions to call inside some of the payouts."""
+    """Pays each stream once, and then mails a statement for the event.
 
-    def __init__(self, j: Journal) -> None:
+    Attributes:
+        trouble: What the bank does for an account: "rejects", "defers", "hangs", or pays and "loses" its answer.
+        sent: The account of each request.
+        paid: The accounts in the bank's books.
+        mailed: The events whose statement was sent.
+    """
+
+    def __init__(self, j, clock):
         self.j = j
-        self.other = Journal(j._handle)  # `j` may be an adapter of the async API.
-        self.admin = self.other.admin
-        self.paid: list[str] = []
-        self.during: dict[str, Callable[[], object]] = {}
+        self.clock = clock
+        self.options = {}
+        self.recover_options = {}
+        self.is_lazy = False
+        self.first_step = None
+        self.trouble = {"closed": "rejects", "frozen": "rejects", "busy": "defers", "slow": "hangs", "far": "loses"}
+        self.sent, self.paid, self.mailed, self.keys = [], [], [], []
+        self._count = 0
 
-    def sell(self, *sellers: str) -> list[int]:
-        return [self.other.append(seller, 1, op_id="sale").position for seller in sellers]
+    def add(self, account, stream="bob"):
+        self._count += 1
+        return self.j.append(stream, account, op_id=f"row-{self._count}").position
 
-    def pay(self, seller: str) -> None:
-        self.during.pop(seller, lambda: None)()
-        self.paid.append(seller)
+    def pay(self, account):
+        self.sent.append(account)
+        self.keys.append(journal.current_attempt().idempotency_key)
+        trouble = self.trouble.get(account)
+        if trouble == "rejects":
+            raise RejectedError(account)
+        if trouble == "defers":
+            raise NotPerformed("try later")
+        is_repeat = "idempotent" in self.options and account in self.paid
+        if trouble != "hangs" and not is_repeat:
+            self.paid.append(account)
+        if trouble:
+            raise TimeoutError("no answer")
+        return account
 
-    def intents(self, event: Committed) -> list[Intent]:
-        return [Intent(event.stream, partial(self.pay, event.stream), idempotent=False)]
+    def find(self):
+        if not self.paid:
+            raise NotPerformed("no such payout")
+        return self.paid[0]
 
-    def recover(self, cursor: int | str = "payouts", **options: Any) -> Settled:
-        return self.j.recover(cursor, intents=self.intents, **options)
+    def is_corrected(self, event):
+        return any(later.data != event.data for later in self.j.read(event.stream, after=event.position))
 
-    def park_and_rewind(self, seller: str) -> int:
-        """Leave a parked sale ahead of the cursor, and all earlier sales unpaid."""
-        self.recover(start="end")
-        (position,) = self.sell(seller)
-        self.during[seller] = raising(NotPerformed("no such account"))
-        self.recover()
-        self.admin.park_event("payouts", position, **BY)
-        self.admin.move_cursor("payouts", 0, force=True, **BY)
+    def intents(self, event):
+        options = {"request": event.data, "permanent": RejectedError} | self.options
+        if options.pop("gives_up", False):
+            options["give_up_if"] = partial(self.is_corrected, event)
+        key = options.pop("key", KEY)
+        send = partial(self.mailed.append, event.op_id)
+        mail = Intent(event.effect_key("mail"), send, shared=True, idempotent="forever")
+        intents = [Intent(key, partial(self.pay, event.data), **options), mail]
+        if self.first_step:  # Its outcome can share a commit with the payout's intent.
+            intents.insert(0, Intent(event.effect_key(self.first_step), list))
+        return iter(intents) if self.is_lazy else intents
+
+    def recover(self, cursor="payouts"):
+        start = {"start": "beginning"} if isinstance(cursor, str) else {}
+        return self.j.recover(cursor, intents=self.intents, **start, **self.recover_options)
+
+    def stop_reason(self, cursor="payouts"):
+        stop = self.recover(cursor).stopped
+        return stop and stop.reason
+
+    def conflict(self, cursor="payouts"):
+        stop = self.recover(cursor).stopped
+        assert stop is not None
+        assert stop.reason == "conflict"
+        return str(stop.error)
+
+    def reject(self, account="closed"):
+        """Add a row that fails permanently, and return its position."""
+        position = self.add(account)
+        assert self.recover().failed_permanently == 1
         return position
+
+    def wait(self, duration):
+        self.clock.advance(int(duration.total_seconds()) * 10**9)

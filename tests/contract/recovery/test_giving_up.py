@@ -195,7 +195,7 @@ def test_condition_can_be_a_coroutine_function(tmp_path: Path) -> None:
         ({"give_up_after": timedelta(0)}, ValueError, "give_up_after"),
         ({"give_up_after": -DAY}, ValueError, "give_up_after"),
         ({"reconcile": None}, ValueError, "Pass reconcile="),
-        ({"reconcile": None, "idempotent": DAY, **FOR_THREE_DAYS}, ValueError, "set idempotent= to False"),
+        ({"reconcile": None, "idempotent": DAY, **FOR_THREE_DAYS}, ValueError, "add on_uncertain='stop'"),
     ],
 )
 def test_mistake_raises_before_anything_is_sent_or_stored(

@@ -173,7 +173,7 @@ def test_async_handlers_run_before_the_replaced_generators_are_closed(path: Any)
     "options, error, text",
     [
         ({"permanent": ()}, ValueError, "never be called"),
-        ({"on_uncertain": "continue"}, ValueError, "Remove one"),
+        ({"on_uncertain": "continue"}, ValueError, "remove one"),
         ({"on_permanent_failure": []}, TypeError, "must be a function"),
         ({"on_permanent_failure": lambda: None}, TypeError, "on_permanent_failure"),
     ],

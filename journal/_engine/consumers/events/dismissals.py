@@ -24,6 +24,10 @@ _NEEDS_DECISION: Final = (
     "consumer {consumer!r} has attempted it, and an operator has dismissed the event there, so it isn't sent again. "
     "If it has happened, even by hand, resolve it as accepted. `journal status` shows the other ways to continue"
 )
+_CANNOT_CORRECT: Final = (
+    "an operator has dismissed the earlier event whose request failed, and may have done its work by hand. "
+    "If nobody has, call clear_effect() to send this event's request. Otherwise, park and dismiss this event too"
+)
 
 
 @dataclass(eq=False)
@@ -42,6 +46,13 @@ def check(call: EffectCall, state: ledger.State, reader: Reader) -> bytes:
     if cursor_actions.is_dismissed(reader, name, state.record.event_position, indexes):
         raise DismissedError(state)
     return fence
+
+
+def check_correction(call: EffectCall, state: ledger.State, reader: Reader) -> None:
+    """Raise if the event whose request a call would replace was dismissed. The call's fence covers later actions."""
+    position = state.record.event_position
+    if call.consumer and cursor_actions.is_dismissed(reader, call.consumer, position, call.ctx.action_indexes):
+        raise EffectConflictError(call.key, _CANNOT_CORRECT, ledger.record_of(state))
 
 
 def ending_of(call: EffectCall, state: ledger.State) -> Steps[EffectEnding]:

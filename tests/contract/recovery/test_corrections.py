@@ -1,0 +1,465 @@
+"""A later event of a stream replaces a `request` that has certainly failed."""
+
+from datetime import timedelta
+
+import pytest
+
+import journal
+from journal import Accepted, NotPerformed, Retry
+from journal.errors import EffectConflictError
+from tests.contract.recovery.payouts import BY, GRACE, KEY, Payouts
+from tests.support.cli import json_logger
+from tests.support.threads import wait_until
+
+
+@pytest.fixture
+def payouts(open_journal, clock):
+    return Payouts(open_journal(), clock)
+
+
+@pytest.mark.parametrize("idempotent", [False, timedelta(hours=23)])
+@pytest.mark.parametrize("cursor", ["payouts", 0])
+def test_corrected_request_is_sent_once_under_the_same_idempotency_key(payouts, cursor, idempotent):
+    payouts.options["idempotent"] = idempotent
+    payouts.add("closed")
+    payouts.add("good")
+
+    assert [payouts.stop_reason(cursor), payouts.stop_reason(cursor)] == [None, None]
+
+    assert (payouts.sent, payouts.mailed) == (["closed", "good"], ["row-2"])
+    assert len(set(payouts.keys)) == 1
+    assert list(payouts.j.store.verify(deep=True)) == []
+
+
+@pytest.mark.parametrize("concurrency", [1, 4])
+def test_consumer_sends_a_correction(payouts, concurrency):
+    payouts.add("closed")
+    payouts.add("good")
+    retry = Retry(initial=0.001, maximum=0.02)
+
+    with payouts.j.consumer(
+        "payouts", intents=payouts.intents, start="beginning", concurrency=concurrency, retry=retry
+    ):
+        wait_until(lambda: payouts.mailed)
+
+    assert (payouts.sent, payouts.mailed) == (["closed", "good"], ["row-2"])
+
+
+def test_replaced_rejection_is_no_longer_listed(payouts):
+    payouts.reject()
+    assert [each.record.key for each in payouts.j.admin.attention(failed=True)] == [KEY]
+
+    payouts.add("good")
+    payouts.recover()
+
+    assert not payouts.j.admin.attention(failed=True)
+    assert not payouts.j.admin.status().needs_operator
+    assert list(payouts.j.unfinished()) == []
+
+
+def test_rejected_correction_is_listed_once_and_can_be_corrected_again(payouts):
+    payouts.reject()
+    payouts.reject("frozen")
+    assert [each.error for each in payouts.j.unfinished()] == ["RejectedError: frozen"]
+
+    payouts.add("good")
+
+    assert (payouts.stop_reason(), payouts.sent) == (None, ["closed", "frozen", "good"])
+
+
+def test_unchanged_request_of_a_later_event_is_not_sent_again(payouts):
+    payouts.reject()
+    payouts.reject()
+
+    assert payouts.sent == ["closed"]
+
+
+def test_deferred_request_gives_way_to_its_correction(payouts):
+    payouts.options["gives_up"] = True
+    payouts.add("busy")
+    assert payouts.stop_reason() == "failed"
+    payouts.add("frozen")
+    payouts.add("good")
+
+    assert [payouts.stop_reason(), payouts.stop_reason(0)] == [None, None]
+
+    assert (payouts.sent, payouts.mailed) == (["busy", "good"], ["row-3"])
+
+
+def test_correction_follows_once_a_lookup_has_ruled_out_the_first_request(payouts):
+    payouts.options |= {"gives_up": True, "reconcile": payouts.find, "grace": 60}
+    payouts.add("slow")
+    payouts.recover()
+    payouts.add("good")
+    assert payouts.stop_reason() == "unresolved"
+
+    payouts.wait(GRACE)
+
+    assert (payouts.stop_reason(), payouts.paid) == (None, ["good"])
+
+
+def test_correction_that_timed_out_is_repeated_as_it_was(payouts):
+    payouts.options["idempotent"] = timedelta(hours=23)
+    payouts.reject()
+    payouts.wait(timedelta(days=2))
+    payouts.add("slow")
+    payouts.recover()
+
+    del payouts.trouble["slow"]
+
+    assert (payouts.stop_reason(0), payouts.sent, payouts.mailed) == (None, ["closed", "slow", "slow"], ["row-2"])
+
+
+def test_correction_can_use_the_key_of_the_first_event(payouts):
+    first = payouts.j.append("bob", "closed", op_id="first")
+    payouts.options["key"] = first.effect_key("pay")
+    payouts.add("good")
+
+    assert [payouts.stop_reason(), payouts.stop_reason(0)] == [None, None]
+
+    assert (payouts.sent, payouts.mailed) == (["closed", "good"], ["row-1"])
+
+
+# The replaced event
+
+
+@pytest.mark.parametrize("is_lazy", [False, True])
+@pytest.mark.parametrize("accounts", [["good"], ["closed", "good"], ["frozen", "closed again"]])
+def test_replay_ends_the_replaced_events_at_their_effect(payouts, accounts, is_lazy):
+    payouts.is_lazy = is_lazy
+    payouts.reject()
+    for account in accounts:
+        if account == "closed again":  # The first request was right after all.
+            payouts.trouble.pop(account := "closed")
+        payouts.add(account)
+        payouts.recover()
+    sent, mailed = payouts.sent.copy(), [f"row-{len(accounts) + 1}"]
+    assert (payouts.paid, payouts.mailed) == ([sent[-1]], mailed)
+
+    replay = payouts.recover(0)
+    payouts.j.admin.move_cursor("payouts", 0, **BY)
+
+    assert (replay.stopped, replay.failed_permanently, payouts.stop_reason()) == (None, 0, None)
+    assert (payouts.sent, payouts.mailed) == (sent, mailed)
+
+
+def test_replay_does_not_ask_on_unresolved_about_a_replaced_request(payouts):
+    payouts.reject()
+    payouts.add("good")
+    payouts.recover()
+    payouts.recover_options["on_unresolved"] = "skip"
+
+    assert payouts.stop_reason(0) is None
+
+
+def test_replay_leaves_an_unfinished_return_to_the_first_request_to_the_last_event(payouts):
+    payouts.reject()
+    payouts.reject("frozen")
+    payouts.trouble["closed"] = "defers"
+    payouts.add("closed")
+    payouts.recover()
+    del payouts.trouble["closed"]
+    payouts.first_step = "check"
+
+    assert (payouts.stop_reason(0), payouts.paid, payouts.mailed) == (None, ["closed"], ["row-3"])
+
+
+def test_retry_of_a_parked_event_does_not_send_its_replaced_request(payouts):
+    first = payouts.add("busy")
+    payouts.recover()
+    payouts.j.admin.park_event("payouts", first, **BY)
+    payouts.reject("frozen")
+    del payouts.trouble["busy"]
+
+    payouts.j.admin.retry_consumer("payouts", position=first, **BY)
+
+    assert (payouts.stop_reason(), payouts.sent, payouts.mailed) == (None, ["busy", "frozen"], [])
+    assert not payouts.j.admin.consumers()[0].parked
+
+
+def test_resend_after_a_correction_sends_the_corrected_request(payouts):
+    payouts.reject()
+    payouts.reject("frozen")
+    payouts.trouble.clear()
+
+    payouts.j.admin.resolve(KEY, NotPerformed(), resend=True, **BY)
+
+    assert (payouts.stop_reason(0), payouts.stop_reason()) == (None, None)
+    assert (payouts.paid, payouts.mailed) == (["frozen"], ["row-2"])
+
+
+def test_correction_is_a_conflict_if_a_resend_has_succeeded_first(payouts):
+    payouts.reject()
+    payouts.trouble.clear()
+    payouts.j.admin.resolve(KEY, NotPerformed(), resend=True, **BY)
+    payouts.add("good")
+
+    assert "already succeeded" in payouts.conflict()
+    assert payouts.paid == ["closed"]
+
+
+def test_replaced_event_stays_replaced_if_the_effect_is_cleared(payouts):
+    payouts.reject()
+    payouts.reject("frozen")
+    payouts.trouble.clear()
+    payouts.j.clear_effect(KEY, reason="try again")
+
+    assert [payouts.stop_reason(0), payouts.stop_reason(0)] == [None, None]
+
+    assert (payouts.paid, payouts.mailed) == (["frozen"], ["row-2"])
+
+
+def test_pruning_keeps_a_corrected_effect_so_that_a_replay_runs_nothing(payouts):
+    payouts.reject()
+    payouts.add("good")
+    payouts.recover()
+    payouts.wait(timedelta(days=2))
+
+    assert payouts.j.store.prune_effects(older_than=timedelta(days=1)) == 1
+
+    assert (payouts.stop_reason(0), payouts.mailed) == (None, ["row-2"])
+
+
+def test_erasure_removes_the_traces_of_both_requests(payouts):
+    payouts.reject()
+    payouts.add("good")
+    payouts.recover()
+
+    payouts.j.admin.erase_stream("bob", **BY)
+
+    history = repr(payouts.j.store.history(KEY))
+    assert ("closed" in history, "good" in history, "accepted" in history) == (False, False, True)
+    assert list(payouts.j.store.verify(deep=True)) == []
+
+
+# What stays a conflict
+
+
+def test_request_that_has_succeeded_is_not_replaced_and_no_new_key_is_advised(payouts):
+    payouts.add("good")
+    second = payouts.add("better")
+
+    error = payouts.conflict()
+
+    assert "already succeeded" in error
+    assert " key" not in error
+    payouts.j.admin.park_event("payouts", second, **BY)
+    payouts.j.admin.dismiss_event("payouts", second, **BY)
+    assert (payouts.stop_reason(), payouts.paid, payouts.mailed) == (None, ["good"], ["row-1"])
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{}, {"idempotent": "forever"}, {"on_uncertain": "continue"}],
+    ids=["bare", "idempotent", "uncertain"],
+)
+def test_request_that_may_have_happened_is_replaced_only_after_a_resolution(payouts, options):
+    payouts.options |= options
+    first = payouts.add("slow")
+    payouts.recover()
+    payouts.j.admin.park_event("payouts", first, force=True, **BY)
+    payouts.add("good")
+    if "on_uncertain" in options:
+        payouts.recover(0)
+    assert "may have succeeded" in payouts.conflict()
+
+    payouts.wait(GRACE)
+    payouts.j.admin.resolve(KEY, NotPerformed(), **BY)
+
+    assert (payouts.stop_reason(), payouts.paid) == (None, ["good"])
+
+
+def test_rejection_after_a_timeout_is_not_replaced(payouts):
+    payouts.options |= {"idempotent": "forever", "on_uncertain": "continue"}
+    payouts.add("far")
+    payouts.recover()
+    payouts.trouble["far"] = "rejects"
+    payouts.add("good")
+
+    assert "may have succeeded" in payouts.conflict()
+    assert payouts.paid == ["far"]
+
+
+def test_rejection_that_an_operator_has_resolved_as_accepted_is_not_replaced(payouts):
+    payouts.reject()
+    payouts.j.admin.resolve(KEY, Accepted("by hand"), **BY)
+    payouts.add("good")
+
+    assert "already succeeded" in payouts.conflict()
+
+
+def test_handled_failure_is_not_replaced(payouts):
+    payouts.options["on_permanent_failure"] = lambda _error: []
+    payouts.add("closed")
+    payouts.add("good")
+
+    assert "on_permanent_failure has acted" in payouts.conflict()
+    assert payouts.sent == ["closed"]
+
+
+def test_event_of_another_stream_replaces_nothing(payouts):
+    payouts.reject()
+    payouts.add("good", stream="eve")
+
+    assert "use another key" in payouts.conflict()
+
+
+def test_earlier_event_of_another_stream_is_not_taken_for_replaced(payouts):
+    other = payouts.add("other", stream="eve")
+    payouts.add("closed")
+    payouts.add("good")
+    payouts.recover(other)
+
+    assert "use another key" in payouts.conflict(0)
+
+
+def test_changed_code_does_not_replace_the_request_of_the_same_event(payouts):
+    payouts.reject()
+    payouts.options["request"] = "new"
+
+    assert "different request" in payouts.conflict(0)
+
+
+def test_direct_call_neither_replaces_a_request_nor_is_replaced(payouts):
+    with pytest.raises(journal.EffectFailedError):
+        payouts.j.effect(KEY, run=lambda: payouts.pay("busy"), request="busy")
+    with pytest.raises(EffectConflictError):
+        payouts.j.effect(KEY, run=lambda: payouts.pay("good"), request="good")
+    payouts.add("good")
+
+    assert "different request" in payouts.conflict()
+
+
+# Operators
+
+
+@pytest.mark.parametrize("is_resolved_first", [False, True])
+def test_dismissed_failure_is_replaced_only_after_it_was_cleared(payouts, is_resolved_first):
+    first = payouts.reject()
+    if is_resolved_first:
+        payouts.j.admin.resolve(KEY, NotPerformed(), **BY)
+    payouts.j.admin.dismiss_event("payouts", first, **BY)
+    payouts.add("good")
+    assert "has dismissed the earlier event" in payouts.conflict()
+
+    payouts.j.clear_effect(KEY, reason="nobody has paid it")
+
+    assert (payouts.stop_reason(), payouts.sent) == (None, ["closed", "good"])
+
+
+def test_dismissal_just_before_the_intent_stops_the_correction(payouts):
+    first = payouts.reject()
+
+    def dismiss():
+        payouts.j.admin.dismiss_event("payouts", first, **BY)
+        return False
+
+    payouts.options["give_up_if"] = dismiss
+    payouts.add("good")
+
+    assert "has dismissed the earlier event" in payouts.conflict()
+    assert payouts.sent == ["closed"]
+
+
+def test_rejection_cannot_be_dismissed_once_it_was_replaced(payouts):
+    first = payouts.reject()
+    payouts.add("good")
+    payouts.recover()
+
+    assert not payouts.j.admin.dismiss_event("payouts", first, **BY)
+
+
+# Shared effects
+
+
+def test_only_the_cursor_that_has_failed_corrects_a_shared_effect(payouts):
+    payouts.options["shared"] = True
+    payouts.reject()
+    payouts.add("good")
+    assert "only that cursor can correct it" in payouts.conflict("audit")
+
+    assert [payouts.stop_reason(name) for name in ("payouts", "audit", "late")] == [None, None, None]
+
+    assert (payouts.sent, payouts.mailed) == (["closed", "good"], ["row-2"])
+
+
+def test_cursor_that_does_not_share_the_key_is_not_taken_for_replaced(payouts):
+    first = payouts.reject()
+    payouts.add("good")
+    payouts.recover()
+
+    stop = payouts.recover("other").stopped
+
+    assert (stop.reason, stop.position) == ("conflict", first)
+    payouts.j.admin.move_cursor("payouts", None, **BY)
+    assert (payouts.stop_reason("other"), payouts.sent) == (None, ["closed", "good"])
+
+
+# After a restore
+
+
+class RestoredPayouts(Payouts):
+    """A job that moves to the store under test when its backup is restored."""
+
+    def __init__(self, open_journal, clock, folder, path):
+        self._folder, self._open_journal, self._path = folder, open_journal, path
+        self.log = folder / "old.log"
+        super().__init__(open_journal(folder / "live", logger=json_logger(self.log)), clock)
+
+    def back_up(self):
+        self.j.store.backup(self._folder / "backup")
+        self._count_at_backup = self._count
+
+    def restore(self, accounts, *, has_logs=True):
+        journal.restore(self._folder / "backup", self._path, clock=self.clock)
+        self.j = self._open_journal()
+        self._count = self._count_at_backup
+        for account in accounts:
+            self.add(account)
+        self.j.admin.confirm_restored(logs=[self.log] * has_logs, without_logs=not has_logs, **BY)
+        self.j.admin.release(give_up=True, **BY)
+        self.wait(GRACE)
+        self.sent.clear()
+
+
+@pytest.fixture
+def restored(open_journal, clock, tmp_path, path):
+    return RestoredPayouts(open_journal, clock, tmp_path, path)
+
+
+@pytest.mark.parametrize("has_logs", [False, True])
+@pytest.mark.parametrize("is_rejection_lost", [False, True])
+@pytest.mark.parametrize("account", ["good", "better"])
+def test_lost_correction_is_not_paid_again(restored, has_logs, is_rejection_lost, account):
+    restored.options |= {"idempotent": timedelta(hours=23), "reconcile": restored.find}
+    if is_rejection_lost:
+        restored.back_up()
+    restored.reject()
+    if not is_rejection_lost:
+        restored.back_up()
+    restored.add("good")
+    restored.recover()
+    restored.restore(["closed"] * is_rejection_lost + [account], has_logs=has_logs)
+
+    restored.recover()
+
+    assert restored.paid == ["good"]
+
+
+def test_lost_correction_without_a_lookup_is_repeated_under_its_idempotency_key(restored):
+    restored.options["idempotent"] = timedelta(hours=23)
+    restored.reject()
+    restored.back_up()
+    restored.add("good")
+    restored.recover()
+    restored.restore(["good"])
+
+    assert (restored.stop_reason(), restored.sent, len(set(restored.keys))) == (None, ["good"], 1)
+
+
+def test_lost_rejection_can_be_corrected_after_the_restore(restored):
+    restored.back_up()
+    restored.reject()
+    restored.restore(["closed", "good"])
+
+    assert (restored.stop_reason(), restored.sent) == (None, ["good"])
