@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any, Final
 
+import pytest
 from greenlet import getcurrent
 
 import journal
@@ -90,6 +91,9 @@ class Simulation(Scheduler, abc.ABC):
     @abc.abstractmethod
     def recover_and_check(self) -> None:
         """Finish all work after the faults have ended, and check the result."""
+
+    def patch_runtime(self, patch: pytest.MonkeyPatch) -> None:
+        """Replace more of the journal's runtime than `simulated_runtime` does."""
 
     def check_survivors(self) -> None:
         """Check the processes that are still running when the faults end. They are then killed or shut down."""

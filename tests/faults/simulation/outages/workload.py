@@ -2,27 +2,20 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable
 from functools import partial
 from typing import Any, Final
 
-import pytest
-from greenlet import getcurrent
-
 from journal import Committed, Intent, Journal, NotPerformed, RetryAfter
 from journal._base.storage import Pending
-from journal._engine.runtime import sync_driver
-from journal._engine.runtime.watcher import Watcher
-from tests.faults.simulation import processes, scheduler
 from tests.faults.simulation.outages import twins
 from tests.faults.simulation.outages.delays import Delays
 from tests.faults.simulation.outages.limits import Limits
 from tests.faults.simulation.outages.plans import END_SECONDS, PRESETS, Order, Plan
 from tests.faults.simulation.outages.traffic import Traffic
 from tests.faults.simulation.processes import Process
-from tests.faults.simulation.scheduler import SECOND, Loop, Thread
-from tests.faults.simulation.simulation import Events, Simulation, consumer_call
+from tests.faults.simulation.simulation import Events, consumer_call
+from tests.faults.simulation.timed import TimedSimulation
 from tests.support.stubs import Boom
 
 REQUEST_SECONDS: Final = 0.02
@@ -30,8 +23,6 @@ TIMEOUTS_SECONDS: Final = (5, 30)
 RETRY_AFTER_SECONDS: Final = (2, 60)
 SPARE_SECONDS: Final = 30
 """A history with names may take this much longer than its twin, because their backoffs and probes are random."""
-LONG_WAIT_SECONDS: Final = 3_600
-"""Replaces the longest wait of a thread. Waking twice a second for nothing would make up most of the steps."""
 STEPS_MAX: Final = 1_000_000
 MANY_PROVIDERS: Final = "histories with 50 providers"
 
@@ -53,20 +44,13 @@ class FaultlessProcess(Process):
         return write.result
 
 
-def _poll_once(watcher: Watcher) -> None:
-    """Find the commits that came before a wait. With only one process, each later commit wakes the call itself."""
-    if watches := list(watcher._watches):
-        watcher._poll(watches)
-
-
-class OutageSimulation(Simulation):
+class OutageSimulation(TimedSimulation):
     """Checks that healthy orders don't wait, and that naming the providers doesn't starve the other orders.
 
-    The journal's own work takes no time here. Once every thread is asleep, the clock jumps to the next timer.
+    The journal's own work takes no time here.
     """
 
     name = "consumers"
-    has_delays = True
     process_type = FaultlessProcess
 
     def __init__(self, seed: int, settings: dict[str, Any] | None = None) -> None:
@@ -74,7 +58,6 @@ class OutageSimulation(Simulation):
         self.stall_probability = 0
         self.has_faults = False
         self.coverage.clear()
-        self._seconds = 0.0
         self._has_names = self._settings.get("has-names", True)
         self._plan = Plan(self)
         self._orders = {order.stream: order for order in self._plan.orders}
@@ -93,44 +76,11 @@ class OutageSimulation(Simulation):
             twin = OutageSimulation(self.seed, self._settings | {"has-names": False})
             twin.run()
             self._service_without_names = twin._service
-        with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(Watcher, "_run_poller", _poll_once)
-            for module in (processes, scheduler, sync_driver):
-                patch.setattr(module, "WAIT_SECONDS_MAX", LONG_WAIT_SECONDS)
-            return super().run()
+        return super().run()
 
-    # The clock
-
-    def monotonic(self) -> float:
-        return self._seconds
-
-    def now(self) -> int:
-        return round((self.clock_offset + self._seconds) * SECOND)
-
-    def set_timer(self, waiter: Thread | Loop, seconds: float) -> None:
-        # `timers` counts steps, so keep the microseconds as numbers that no step reaches.
-        self.timers[waiter] = STEPS_MAX * 2 + math.ceil((self._seconds + seconds) * 1e6) + 1
-
-    def step(self) -> None:
-        if self.timers and not self.ready and not self.sleeping:
-            first = min(self.timers.values())
-            seconds = (first - STEPS_MAX * 2) / 1e6
-            if self._has_names and not self._is_over:
-                self._delays.check_sleep(seconds - self._seconds)
-            self._seconds = seconds
-            self.timers.update({waiter: 0 for waiter, at in self.timers.items() if at == first})
-        super().step()
-
-    def log(self, text: str) -> None:
-        self.trace.append(f"{self._seconds:>8.3f}  {text}")
-
-    def _sleep(self, seconds: float) -> None:
-        thread: Any = getcurrent()
-        self.set_timer(thread, seconds)
-        while thread in self.timers:
-            thread.block()
-
-    # The history
+    def check_sleep(self, seconds: float) -> None:
+        if self._has_names and not self._is_over:
+            self._delays.check_sleep(seconds)
 
     def set_up(self) -> Events:
         self.log(f"{self._plan.concurrency} workers, {self._plan.failing} failing providers")
@@ -162,7 +112,7 @@ class OutageSimulation(Simulation):
         """Append each order at its time, and return when the history is over."""
         for order in self._plan.orders:
             if order.arrives_at > self._seconds:
-                self._sleep(order.arrives_at - self._seconds)
+                self.sleep(order.arrives_at - self._seconds)
             if self.violations:
                 return
             indexes = list(range(len(order.steps)))
@@ -171,9 +121,9 @@ class OutageSimulation(Simulation):
             j.append_all(order.stream, [(str(each), each) for each in events])
             if order.is_healthy:
                 self.log(f"{order.stream} arrives, and is healthy")
-        self._sleep(END_SECONDS - self._seconds)
+        self.sleep(END_SECONDS - self._seconds)
         while self._seconds < END_SECONDS + SPARE_SECONDS and self._is_behind_twin():
-            self._sleep(1)
+            self.sleep(1)
 
     def _is_behind_twin(self) -> bool:
         return twins.measure(self._plan, self._traffic).passed_texts < self._service_without_names.passed_texts
@@ -198,7 +148,7 @@ class OutageSimulation(Simulation):
         trouble = None if request.step.is_transient and request.is_retry else request.step.trouble
         self.log(f"{order.stream} calls {request.step.provider}, which {trouble or 'answers'}")
         self._limits.check_request(order, request)
-        self._sleep(self._timeout if trouble in ("hangs", "is slow") else REQUEST_SECONDS)
+        self.sleep(self._timeout if trouble in ("hangs", "is slow") else REQUEST_SECONDS)
         self._traffic.note_reply(order, index, has_succeeded=trouble in (None, "is slow"))
         self._delays.count_served(order)
         match trouble:
