@@ -6,6 +6,8 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final
 
+from msgspec.structs import replace
+
 from journal._base import storage
 from journal._base.codec.keys import encode_key
 from journal._base.codec.text import format_count
@@ -19,6 +21,7 @@ from journal._engine.log.metadata import stored_at
 from journal._ops import checks
 from journal._ops.reports.cursor_advice import join_paragraphs
 from journal._ops.reports.cursor_facts import STUCK_SECONDS, CursorFacts
+from journal._ops.reports.failed_events import FailedEvent
 from journal.errors import StoredKey
 from journal.values.admin import CursorStatus, Outage
 from journal.values.problems import Problem, Remedy
@@ -57,15 +60,14 @@ class Outages:
         widespread: The providers that fail for several streams, so that passing any one event won't help.
     """
 
-    def __init__(self, facts: CursorFacts) -> None:
+    def __init__(self, facts: CursorFacts, failed: list[FailedEvent]) -> None:
         self._facts = facts
         waiting = facts.waiting
         self._circuits: dict[str | None, CircuitRow] = {each.provider: each for each in waiting.circuits}
         # The first event that needs a resolution must count, however many other events have failed before it.
         self._rows = waiting.first_failures | waiting.first_failed(facts.needing_resolution)
         self._is_cut = waiting.blocked > len(self._rows)
-        if (failure := facts.failure) and failure.provider and (event := facts.stopped_at(failure)):
-            self._rows[event.position] = FailedRow(failure, provider=failure.provider)
+        self._rows |= _own_failure(facts, failed)
         self._by_provider: defaultdict[str | None, dict[int, FailedRow]] = defaultdict(dict)
         for position, row in self._rows.items():
             self._by_provider[row.provider][position] = row
@@ -123,7 +125,7 @@ class Outages:
     def _is_long(self, outage: Outage, since: int | None) -> bool:
         """Return whether an outage has lasted for so long that someone has to act."""
         retried = filter(_is_retried, self._by_provider[outage.provider].values())
-        if self._facts.has_retry_loop and any(row.failure.is_stuck for row in retried):
+        if any(row.failure.is_stuck for row in retried):
             return True
         # A busy consumer reaches its limit within seconds of an outage, and leaves it by itself afterwards. If a failed
         # event is older than any that is held back, its own `Retry` decides.
@@ -138,6 +140,7 @@ class Outages:
         may_be_events = outage.provider not in (None, *self._circuits) and self._facts.waiting.blocked
         has_more = self.unlisted and outage is self.listed[-1]
         return join_paragraphs(
+            f"It has {format_count(outage.failed, 'failed event')}." if outage.provider is None else None,
             self._describe_uncertain(outage) if outage.uncertain else None,
             _FIX_ADVICE if has_other_causes else None,
             (_LONG_OUTAGE_ADVICE if is_long else _WAIT_ADVICE) if is_waiting_enough else None,
@@ -188,6 +191,17 @@ class Outages:
         if outage.is_at_limit and outage.uncertain >= doubts:
             return f"{opening} These effects fill the in-doubt limit, and block the rest until you resolve them."
         return f"{opening} Each blocks its stream until you resolve it."
+
+
+def _own_failure(facts: CursorFacts, failed: list[FailedEvent]) -> dict[int, FailedRow]:
+    """Return a row for the failure that stops the whole cursor, if it has occurred at a named provider."""
+    own = next((each for each in failed if each.row is None), None)
+    if own is None or own.problem.position is None or facts.failure is None or not facts.failure.provider:
+        return {}
+    # `recover` doesn't save the same failure again, so only the effect knows how often it was tried.
+    count = max(facts.failure.count, own.state.record.attempts if own.state else 0)
+    failure = replace(facts.failure, count=count, is_stuck=own.problem.needs_operator)
+    return {own.problem.position: FailedRow(failure, provider=failure.provider)}
 
 
 def _is_retried(row: FailedRow) -> bool:
