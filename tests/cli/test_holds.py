@@ -58,7 +58,7 @@ def test_lost_dismissal_is_repeated_at_the_current_position(live: Journal, name:
     with confirmed() as j:
         j.append(name, 1, op_id="1")
 
-    assert run_printed_commands() == ["park", "dismiss", "store", "store"]
+    assert run_printed_commands() == ["park", "dismiss", "store"]
 
     with journal.open("copy") as j:
         assert j.recover(name, intents=paying(paid)).stopped is None
@@ -78,7 +78,7 @@ def test_lost_erasures_and_pause_are_repeated_with_the_printed_commands(live: Jo
     with confirmed():
         pass
 
-    assert sorted(run_printed_commands()) == ["erase", "erase", "pause", *4 * ["store"]]
+    assert sorted(run_printed_commands()) == ["erase", "erase", "pause", *3 * ["store"]]
 
     (status,) = run_json("status", "copy")
     assert (status["held_streams"], len(status["pauses"])) == (0, 1)
@@ -96,7 +96,7 @@ def test_park_that_the_backup_has_is_not_suggested_again(live: Journal) -> None:
 
     assert run(*printed_command(run("status", "copy").stdout, "dismiss")).exit_code == 0
 
-    assert run_printed_commands() == ["store", "store"]
+    assert run_printed_commands() == ["store"]
     assert run_json("status", "copy")[0]["cursors"][0]["parked"] == []
 
 

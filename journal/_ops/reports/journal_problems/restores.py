@@ -74,7 +74,10 @@ def _describe_holds(survey: Survey) -> Problem:
     lacking = holds.list_lacking(survey.store, survey.depth.listed, survey.depth.losses)
     remedies = [remedy for loss in lacking.losses for remedy in _repeat(survey, loss)]
     if not survey.facts.restore:  # After another restore, nothing can be released until that is confirmed too.
-        remedies += [_RELEASE_COMPLETE, *(_release(loss) for loss in lacking.losses if loss["state"] != "missing")]
+        incomplete = {(loss["name"], loss["subject"]) for loss in lacking.losses}
+        if len(incomplete) < survey.facts.held_streams:
+            remedies.append(_RELEASE_COMPLETE)
+        remedies += [_release(loss) for loss in lacking.losses if loss["state"] != "missing"]
     return Problem(
         "held",
         f"Held after the restore ({survey.facts.held_streams:,})",
@@ -104,7 +107,8 @@ def _advise_on_holds(survey: Survey, lacking: LackingList) -> Iterator[str]:
         yield f"Enqueued events that will be appended when their streams are released: {waiting:,}."
     if any(loss["state"] == "missing" for loss in losses):
         yield (
-            "If you can't resubmit a request, add its stream's name to the release, or --give-up for all such streams. "
+            "Resubmit the lost requests, and then release their streams. If you can't resubmit one, pass its stream's "
+            "name to `journal store release`, or --give-up for all such streams. "
             "Their effects and timers then run, even if a lost request had cancelled them."
         )
 
