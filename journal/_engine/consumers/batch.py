@@ -17,6 +17,7 @@ from journal._engine.consumers.progress.ownership import OwnedCursor
 from journal._engine.consumers.progress.shared_cursor import SharedCursor
 from journal._engine.log.cursors import RECOVER_KIND
 from journal._engine.log.hooks import Hooks
+from journal.errors import JournalClosedError
 from journal.values import Committed
 from recovery.source import WalkOptions
 
@@ -43,7 +44,9 @@ class Batch:
                 yield from self._lead(cursor)
                 if not self._options.must_stop():
                     yield from self._stand_by()
-            if self._options.must_stop():
+            if self.control.is_stopping():  # Only `close` asks for that.
+                raise JournalClosedError(self._ctx.store.location)
+            if self.policy.is_over():
                 return
 
     def save_progress(self) -> Steps[None]:
