@@ -13,8 +13,10 @@ from typing import Final
 
 from journal._base.format.packing import digest
 from journal._base.format.records import ACCEPTED, StoredEffectEvent
+from journal._base.support.marks import REFUSED_CORRECTION, add_mark
 from journal._engine.effects import ledger
 from journal._engine.effects.calls import EffectCall
+from journal.errors import EffectConflictError
 
 _HAS_SUCCEEDED: Final = (
     "it has already succeeded with the request of an earlier event, so this event's different request isn't sent. "
@@ -26,7 +28,8 @@ _MAY_HAVE_HAPPENED: Final = (
 )
 _WAS_HANDLED: Final = (
     "the different request of an earlier event has failed, and on_permanent_failure has acted on that, so it can't be "
-    "corrected any more. Park and dismiss this event. To start over, use a new key"
+    "corrected any more. Park and dismiss this event, and start over with an event that gives the effect "
+    "a new key"
 )
 _OTHER_CURSOR: Final = (
     "the different request of an earlier event has failed for another cursor, and only that cursor can correct it. "
@@ -44,19 +47,29 @@ def is_replaced(call: EffectCall, entry: StoredEffectEvent) -> bool:
     return entry.corrected_by > call.event_position and _is_same_stream(call, entry)
 
 
-def find_conflict(call: EffectCall, entry: StoredEffectEvent) -> str | None:
-    """Act like `EffectCall.mismatch`, but allow a correction, and reject a call that one has replaced."""
-    # The requests may be equal, if a second correction has gone back to the first request.
-    if is_replaced(call, entry):
-        return "a later event has corrected its request"
+def check_same_call(call: EffectCall, state: ledger.State) -> None:
+    """Raise `EffectConflictError` if a call has been replaced, or neither matches the record nor corrects it."""
+    entry = state.record
+    if is_replaced(call, entry):  # The requests are equal if a second correction has gone back to the first one.
+        raise EffectConflictError(call.key, "a later event has corrected its request", ledger.record_of(state))
     mismatch = call.mismatch(entry)
-    return _find_obstacle(call, entry) if mismatch and _is_revision(call, entry) else mismatch
+    if mismatch is None:
+        return
+    if not _is_revision(call, entry):
+        raise EffectConflictError(call.key, mismatch, ledger.record_of(state))
+    if obstacle := _find_obstacle(call, entry):
+        raise refusal(call, state, obstacle)
+
+
+def refusal(call: EffectCall, state: ledger.State, obstacle: str) -> EffectConflictError:
+    """Return the error for a call that may not correct the request in `state`."""
+    return add_mark(EffectConflictError(call.key, obstacle, ledger.record_of(state)), REFUSED_CORRECTION)
 
 
 def _is_revision(call: EffectCall, entry: StoredEffectEvent) -> bool:
-    """Return whether a call has a different request than an earlier event of its stream had."""
+    """Return whether a call would replace the request of an earlier event of its stream."""
     is_later = 0 < entry.event_position < call.event_position
-    return is_later and ledger.changes_request(entry, call.request) and _is_same_stream(call, entry)
+    return is_later and ledger.replaces_request(entry, call.request) and _is_same_stream(call, entry)
 
 
 def _find_obstacle(call: EffectCall, entry: StoredEffectEvent) -> str | None:

@@ -145,13 +145,19 @@ def are_different_requests(first: bytes | None, second: bytes | None) -> bool:
     return first != second
 
 
-def changes_request(last: records.StoredEffectEvent, request: bytes | None) -> bool:
-    """Return whether a call with this fingerprint would replace the request of the effect's last record."""
-    return last.phase is not records.CLEARED and are_different_requests(last.request, request)
+def replaces_request(last: records.StoredEffectEvent, request: bytes | None) -> bool:
+    """Return whether a call with this fingerprint would replace the request of the effect's last record.
+
+    If `give_up_if` has withdrawn that request, even an equal one takes its place.
+    """
+    if last.phase is records.CLEARED or last.request is None or request is None:
+        return False
+    was_withdrawn = last.is_finished_failure and not is_handled(last)
+    return was_withdrawn or request != last.request
 
 
 def _corrected_by(last: records.StoredEffectEvent, first: records.StoredEffectEvent) -> int:
-    return first.event_position if changes_request(last, first.request) else last.corrected_by
+    return first.event_position if replaces_request(last, first.request) else last.corrected_by
 
 
 def first_attempts(last: records.StoredEffectEvent) -> tuple[tuple[int, int], ...]:

@@ -61,7 +61,7 @@ class Payouts:
         return self.paid[0]
 
     def is_corrected(self, event):
-        return any(later.data != event.data for later in self.j.read(event.stream, after=event.position))
+        return self.j.sequence(event.stream) > event.sequence
 
     def intents(self, event):
         options = {"request": event.data, "permanent": RejectedError} | self.options

@@ -1,14 +1,17 @@
 """A later event of a stream replaces a `request` that has certainly failed."""
 
 from datetime import timedelta
+from functools import partial
 
 import pytest
 
 import journal
 from journal import Accepted, NotPerformed, Retry
 from journal.errors import EffectConflictError
+from journal.testing import explore
 from tests.contract.recovery.payouts import BY, GRACE, KEY, Payouts
-from tests.support.cli import json_logger
+from tests.support.cli import audit_findings, json_logger
+from tests.support.incident import report_success_late
 from tests.support.threads import wait_until
 
 
@@ -57,6 +60,28 @@ def test_replaced_rejection_is_no_longer_listed(payouts):
     assert list(payouts.j.unfinished()) == []
 
 
+def test_keep_going_leaves_nothing_once_a_row_is_corrected(payouts):
+    payouts.options["gives_up"] = True
+    payouts.recover_options["keep_going"] = True
+    for account in ("closed", "busy"):
+        position = payouts.add(account)
+        assert [item.position for item in payouts.recover().left] == [position]
+
+    payouts.add("good")
+
+    assert (list(payouts.recover().left), payouts.paid) == ([], ["good"])
+
+
+def test_keep_going_says_why_a_correction_is_left(payouts):
+    payouts.recover_options["keep_going"] = True
+    payouts.add("good")
+    payouts.add("better")
+
+    (item,) = payouts.recover().left
+
+    assert (item.needs_operator, "already succeeded" in item.error) == (True, True)
+
+
 def test_rejected_correction_is_listed_once_and_can_be_corrected_again(payouts):
     payouts.reject()
     payouts.reject("frozen")
@@ -84,6 +109,22 @@ def test_deferred_request_gives_way_to_its_correction(payouts):
     assert [payouts.stop_reason(), payouts.stop_reason(0)] == [None, None]
 
     assert (payouts.sent, payouts.mailed) == (["busy", "good"], ["row-3"])
+
+
+@pytest.mark.parametrize("is_lazy", [False, True])
+@pytest.mark.parametrize("accounts", [["busy"], ["busy", "good"], ["good", "busy"]])
+def test_later_event_takes_over_an_unwanted_request_even_if_it_is_equal(payouts, accounts, is_lazy):
+    payouts.options["gives_up"] = True
+    payouts.is_lazy = is_lazy
+    payouts.add("busy")
+    payouts.recover()
+    for account in accounts:
+        payouts.add(account)
+    del payouts.trouble["busy"]
+
+    assert [payouts.stop_reason(), payouts.stop_reason(0)] == [None, None]
+
+    assert (payouts.paid, payouts.mailed) == (accounts[-1:], [f"row-{len(accounts) + 1}"])
 
 
 def test_correction_follows_once_a_lookup_has_ruled_out_the_first_request(payouts):
@@ -118,6 +159,19 @@ def test_correction_can_use_the_key_of_the_first_event(payouts):
     assert [payouts.stop_reason(), payouts.stop_reason(0)] == [None, None]
 
     assert (payouts.sent, payouts.mailed) == (["closed", "good"], ["row-1"])
+
+
+def test_no_history_that_explore_finds_pays_twice():
+    def scenario(j, work):
+        payouts = Payouts(j, work.clock)
+        payouts.options |= {"gives_up": True, "reconcile": payouts.find}
+        payouts.add("closed")
+
+        work(payouts.intents, meanwhile={"the row is corrected": partial(payouts.add, "good")})
+
+        assert payouts.paid == [event.data for event in j.read("bob")][1:]
+
+    explore(scenario)
 
 
 # The replaced event
@@ -243,6 +297,7 @@ def test_request_that_has_succeeded_is_not_replaced_and_no_new_key_is_advised(pa
 
     assert "already succeeded" in error
     assert " key" not in error
+    assert "already succeeded" in payouts.j.admin.consumers()[0].error
     payouts.j.admin.park_event("payouts", second, **BY)
     payouts.j.admin.dismiss_event("payouts", second, **BY)
     assert (payouts.stop_reason(), payouts.paid, payouts.mailed) == (None, ["good"], ["row-1"])
@@ -286,6 +341,25 @@ def test_rejection_that_an_operator_has_resolved_as_accepted_is_not_replaced(pay
     payouts.add("good")
 
     assert "already succeeded" in payouts.conflict()
+
+
+@pytest.mark.parametrize("is_late_success_first", [True, False])
+def test_late_success_of_the_first_request_stops_or_exposes_its_correction(payouts, is_late_success_first):
+    payouts.options["idempotent"] = "forever"
+    payouts.add("slow")
+    payouts.recover()
+    payouts.wait(GRACE)
+    payouts.j.admin.resolve(KEY, NotPerformed(), **BY)
+    payouts.j.admin.move_cursor("payouts", "end", force=True, **BY)
+    payouts.add("good")
+    if not is_late_success_first:
+        payouts.recover()
+
+    report_success_late(payouts.j, KEY, b'"slow"')
+    payouts.recover()
+
+    assert payouts.paid == ([] if is_late_success_first else ["good"])
+    assert len(payouts.j.admin.duplicates()) == 1
 
 
 def test_handled_failure_is_not_replaced(payouts):
@@ -383,6 +457,21 @@ def test_only_the_cursor_that_has_failed_corrects_a_shared_effect(payouts):
     assert (payouts.sent, payouts.mailed) == (["closed", "good"], ["row-2"])
 
 
+@pytest.mark.parametrize("is_dismissed", [False, True])
+def test_shared_rejection_is_corrected_unless_the_other_cursor_has_dismissed_it(payouts, is_dismissed):
+    payouts.options["shared"] = True
+    payouts.recover_options["keep_going"] = True
+    first = payouts.reject()
+    assert payouts.recover("audit").left
+    if is_dismissed:
+        assert payouts.j.admin.dismiss_event("audit", first, **BY)
+    payouts.add("good")
+
+    left = payouts.recover().left
+
+    assert (payouts.paid, len(left)) == (([], 2) if is_dismissed else (["good"], 0))
+
+
 def test_cursor_that_does_not_share_the_key_is_not_taken_for_replaced(payouts):
     first = payouts.reject()
     payouts.add("good")
@@ -403,8 +492,8 @@ class RestoredPayouts(Payouts):
 
     def __init__(self, open_journal, clock, folder, path):
         self._folder, self._open_journal, self._path = folder, open_journal, path
-        self.log = folder / "old.log"
-        super().__init__(open_journal(folder / "live", logger=json_logger(self.log)), clock)
+        self.live, self.log = folder / "live", folder / "old.log"
+        super().__init__(open_journal(self.live, logger=json_logger(self.log)), clock)
 
     def back_up(self):
         self.j.store.backup(self._folder / "backup")
@@ -446,6 +535,15 @@ def test_lost_correction_is_not_paid_again(restored, has_logs, is_rejection_lost
     assert restored.paid == ["good"]
 
 
+def test_audit_of_the_logs_finds_nothing_wrong_with_a_correction(restored):
+    restored.reject()
+    restored.add("good")
+    restored.recover()
+    restored.j.close()
+
+    assert audit_findings(restored.live, restored.log) == []
+
+
 def test_lost_correction_without_a_lookup_is_repeated_under_its_idempotency_key(restored):
     restored.options["idempotent"] = timedelta(hours=23)
     restored.reject()
@@ -455,6 +553,23 @@ def test_lost_correction_without_a_lookup_is_repeated_under_its_idempotency_key(
     restored.restore(["good"])
 
     assert (restored.stop_reason(), restored.sent, len(set(restored.keys))) == (None, ["good"], 1)
+
+
+def test_lost_request_and_correction_continue_after_a_dismissal_and_a_confirmation(restored):
+    restored.options["idempotent"] = "forever"
+    restored.back_up()
+    restored.reject()
+    restored.add("good")
+    restored.recover()
+    restored.restore(["closed", "good"])
+    first = restored.recover().stopped.position
+
+    restored.j.admin.park_event("payouts", first, **BY)
+    restored.j.admin.dismiss_event("payouts", first, **BY)
+    restored.j.admin.confirm_restored(logs=[restored.log], ignore_changes=["request"], **BY)
+    restored.wait(GRACE)
+
+    assert (restored.stop_reason(), restored.sent, restored.paid) == (None, ["good"], ["good"])
 
 
 def test_lost_rejection_can_be_corrected_after_the_restore(restored):

@@ -14,9 +14,9 @@ from journal._base.primitives.requests import Log, Read, Steps
 from journal._base.storage import Reader
 from journal._base.support.marks import DISMISSED, add_mark
 from journal._engine.consumers.repairs import cursor_actions
-from journal._engine.effects import ledger
+from journal._engine.effects import corrections, ledger
 from journal._engine.effects.calls import EffectCall
-from journal._engine.log.cursors import read_row
+from journal._engine.log.cursors import read_cursors, read_row
 from journal.errors import EffectConflictError
 from recovery.source import EffectEnding
 
@@ -49,10 +49,14 @@ def check(call: EffectCall, state: ledger.State, reader: Reader) -> bytes:
 
 
 def check_correction(call: EffectCall, state: ledger.State, reader: Reader) -> None:
-    """Raise if the event whose request a call would replace was dismissed. The call's fence covers later actions."""
-    position = state.record.event_position
-    if call.consumer and cursor_actions.is_dismissed(reader, call.consumer, position, call.ctx.action_indexes):
-        raise EffectConflictError(call.key, _CANNOT_CORRECT, ledger.record_of(state))
+    """Raise if the event whose request a call would replace was dismissed.
+
+    The call's fence covers a later dismissal in its own cursor, but not one in a cursor that shares the effect.
+    """
+    names = [saved.name for saved in read_cursors(reader)] if call.intent.shared else [call.consumer]
+    position, indexes = state.record.event_position, call.ctx.action_indexes
+    if any(cursor_actions.is_dismissed(reader, name, position, indexes) for name in names if name):
+        raise corrections.refusal(call, state, _CANNOT_CORRECT)
 
 
 def ending_of(call: EffectCall, state: ledger.State) -> Steps[EffectEnding]:

@@ -17,6 +17,7 @@ from journal._base.support.marks import (
     DISMISSED,
     HELD_BY_RESTORE,
     LATE_SUCCESS,
+    REFUSED_CORRECTION,
     SHARED_KEY,
     UNHANDLED_REFUSAL,
     has_mark,
@@ -143,6 +144,8 @@ def _with_cause(ctx: Context, failure: ConsumerFailure, cause: Stop | Exception)
             return replace(failure, is_stuck=True, key=encode_key(cause.key), reason=KEY_OF_OTHER)
         if waits_for_restore(cause):  # A restore stops every provider, and says nothing about this one.
             return replace(failure, key=encode_key(cause.key), reason="restored")
+        if error is not None and has_mark(error, REFUSED_CORRECTION):
+            failure = replace(failure, error=error_text(error, ctx.redact))
         if _unresolved_reason(cause) in _FAILED_LOOKUPS:  # A failed lookup leaves the effect's record as it was.
             failure = replace(failure, error=getattr(error, "error", None) or "it didn't answer in time")
         return replace(failure, key=encode_key(cause.key), reason=_stored_reason(cause), provider=cause.provider)
