@@ -26,6 +26,7 @@ PARTS = {
     "latency.tail": "latency.tail",
     "latency.polls": "latency.polls",
     "throughput.events": "throughput.events.part",
+    "throughput.rows": "throughput.rows.part",
     "throughput.flush": "throughput.flush",
     "throughput.order": "throughput.order",
     "throughput.lock": "throughput.lock",

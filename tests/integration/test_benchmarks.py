@@ -260,6 +260,16 @@ def test_timers_part_reports_each_comparison_and_target(tmp_path: Path) -> None:
     assert "Under 50: met" in output
 
 
+@pytest.mark.slow(nightly=True)
+def test_rows_part_compares_with_dbos_and_reports_each_target(tmp_path: Path) -> None:
+    arguments = ["throughput.rows", "--quick", "--disk", str(tmp_path)]
+
+    output = subprocess.check_output([sys.executable, "-m", "benchmarks", *arguments], cwd=ROOT, text=True)
+
+    assert compared_rows(output, "Rows per second", "At least 4: ") == {"dbos", "dbos with WAL"}
+    assert compared_rows(output, "Milliseconds", "At most ") == {"5 and 50 rows", "Nights 2 and 4"}
+
+
 @pytest.mark.slow
 def test_wide_part_reports_each_interface_and_model(tmp_path: Path) -> None:
     arguments = ["scale.wide", "--quick", "--only", "LMDB", "--disk", str(tmp_path)]

@@ -1,0 +1,1 @@
+"""A script that pays and mails each row of a list once."""
