@@ -10,7 +10,13 @@ from journal._base.codec.text import shell_word
 from journal.values.problems import Remedy
 
 _AT: Final = "--at {plain}"
-_GROUP: Final = {"group": "--group {plain}", "failed": "--all --failed", "resend": "--resend", "dry_run": "--dry-run"}
+_GROUP: Final = {
+    "group": "--group {plain}",
+    "through": "--through {plain}",
+    "failed": "--all --failed",
+    "resend": "--resend",
+    "dry_run": "--dry-run",
+}
 _COMMANDS: Final[dict[str, tuple[str, dict[str, str]]]] = {
     "retry_consumer": ("retry {path}", {"name": "{quoted}", "position": "{plain}"}),
     "park_event": ("park {path}", {"name": "{quoted}", "position": "{plain}", "force": "--force"}),

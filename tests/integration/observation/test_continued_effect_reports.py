@@ -139,6 +139,22 @@ def test_mail_without_the_reason_needs_an_operator_until_the_upgrade_guides_comm
     assert run("status", location).stdout.startswith("No action required.\n")
 
 
+def test_offered_resolution_leaves_out_effects_that_join_the_group_later(location: Any) -> None:
+    with journal.open(location, create=True) as j:
+        send_mails(j, ["lost"] * 2)
+        listed = j.admin.attention()
+    output = run("status", location).stdout
+    with journal.open(location) as j:
+        send_mails(j, ["lost"])
+        (later,) = (effect for effect in j.admin.attention() if effect not in listed)
+    assert later.group == listed[0].group
+
+    paste(output, location, "--uncertain")
+
+    with journal.open(location) as j:
+        assert j.admin.attention() == [later]
+
+
 def test_reason_is_in_the_log_that_the_audit_compares(location: Any, tmp_path: Path) -> None:
     log = tmp_path / "service.log"
     with journal.open(location, create=True, logger=json_logger(log)) as j:

@@ -59,6 +59,7 @@ def _describe_uncertain(survey: Survey, states: list[ledger.State], *, is_contin
     is_cut = len(grouped) < len(states)
     groups: defaultdict[object, list[EffectDetail]] = defaultdict(list)
     urgent = {state.record.key for state in states if not is_continued or state.record.consumer in survey.scripts}
+    through = max((state.position for state in states), default=0)
     for state in grouped:
         effect = details.effect_detail(survey.store, state, survey.indexes)
         groups[effect.record.key if _needs_own_resolution(effect) else (None, effect.group)].append(effect)
@@ -69,7 +70,7 @@ def _describe_uncertain(survey: Survey, states: list[ledger.State], *, is_contin
         advice = [CONTINUED_ADVICE] if is_continued else [ADVICE[each] for each in sorted(set(map(state_of, effects)))]
         if first.was_resent:
             advice.append(_RESENT_ADVICE)
-        remedies = _resolve_attempt(first) if is_alone else _resolve_group(first, is_continued=is_continued)
+        remedies = _resolve_attempt(first) if is_alone else _resolve_group(first, through, is_continued=is_continued)
         yield Problem(
             reason,
             f"{noun} ({'at least ' if is_cut and not is_alone else ''}{len(effects):,})",
@@ -119,14 +120,16 @@ def _resolve_attempt(effect: EffectDetail) -> Iterator[Remedy]:
         yield resolution(key, position, "not-performed", "If no attempt succeeded, let it run again")
 
 
-def _resolve_group(first: EffectDetail, *, is_continued: bool) -> Iterator[Remedy]:
-    group = {"group": first.group}
+def _resolve_group(first: EffectDetail, through: int, *, is_continued: bool) -> Iterator[Remedy]:
+    # A consumer can add effects to the group while the operator checks the listed ones. Without `through`, those would
+    # get an outcome that nobody has checked, which could duplicate or lose them.
+    group = {"group": first.group, "through": through}
     if first.is_found:
         yield Remedy("resolve_group", "To list the results that the lookups found", group | {"dry_run": True})
     if likely := _RESOLUTIONS_OF_GROUPS.get(first.record.reason):
         outcome, reason, purpose = likely
         yield Remedy("resolve_group", purpose, group, reason, outcome)
-    yield Remedy("resolve_group", "To resolve this group, one effect at a time", group)
+    yield Remedy("resolve_group", "To resolve this group, one effect at a time", {"group": first.group})
     if is_continued:
         purpose = "If they aren't worth checking, record that their outcome is unknown"
         yield Remedy("resolve_group", purpose, group, "not worth checking", "uncertain")

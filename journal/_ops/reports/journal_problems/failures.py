@@ -36,22 +36,21 @@ def collect(survey: Survey) -> Iterator[Problem]:
             "failed-in-a-row", summary, True, error=error, advice=f"That is the latest error. {REPEATED_ADVICE}"
         )
     for name, groups in details.unwanted_groups(survey.store, facts.unwanted_in_a_row).items():
-        remedies = tuple(_resend_unwanted(name, groups))
+        remedies = tuple(_resend_unwanted(name, groups, facts.head))
         yield Problem(
             "unwanted-in-a-row", f"{name!r} was unwanted ten times in a row", advice=UNWANTED_ADVICE, remedies=remedies
         )
     yield from _describe_permanent(survey)
 
 
-def _resend_unwanted(name: str, groups: list[str]) -> Iterator[Remedy]:
+def _resend_unwanted(name: str, groups: list[str], through: int) -> Iterator[Remedy]:
     if not groups:
         yield Remedy("effects", f"To find the effects of {name!r}")
     for group in groups:
         purpose = f"To list the unwanted effects of {name!r}, and then resend them"
-        yield Remedy("resolve_group", purpose, {"group": group, "failed": True, "dry_run": True})
-        yield Remedy(
-            "resolve_group", purpose, {"group": group, "failed": True, "resend": True}, "fixed", "not-performed"
-        )
+        selection = {"group": group, "through": through, "failed": True}
+        yield Remedy("resolve_group", purpose, selection | {"dry_run": True})
+        yield Remedy("resolve_group", purpose, selection | {"resend": True}, "fixed", "not-performed")
 
 
 def _describe_permanent(survey: Survey) -> Iterator[Problem]:
