@@ -33,10 +33,10 @@ from journal._engine.consumers.repairs import cursor_actions, resolutions
 from journal._engine.effects.after_restore import logged_effects
 from journal._engine.effects.after_restore.rules import DOUBTS
 from journal._engine.effects.clearing import IS_HANDLED, reject_in_flight
-from journal._engine.effects.duplicates import has_late_success
-from journal._engine.effects.ledger import advance, follow, has_succeeded, is_found, is_handled, read_state, record_of
+from journal._engine.effects.ledger import advance, follow, is_found, is_handled, read_state, record_of
 from journal._engine.effects.protocol import running_owner
 from journal._engine.effects.reading import read_events, read_late_events
+from journal._ops import checks
 from journal.errors import CorruptRecordError, EffectConflictError, EffectInFlightError, JournalUsageError, NotPerformed
 from journal.values import Accepted, Uncertain
 
@@ -169,7 +169,7 @@ def _if_correctable(key: Any, state: Row, decision: Decision, reader: Reader, ca
 
 def _unless_succeeded(key: Any, state: Row, decision: Decision, reader: Reader, cache: Any) -> Write:
     """Apply a decision, unless the effect's function has returned and its result was rejected or arrived late."""
-    if has_succeeded(state.record) or has_late_success(reader, state.record):
+    if checks.has_known_success(reader, state.record):
         problem = "its history shows that an attempt succeeded. Resolve it as accepted"
         raise EffectConflictError(key, problem, record_of(state))
     return decision.decide(reader, cache)

@@ -1,4 +1,4 @@
-"""The actions that are offered for a cursor's problems. The action's own check in `checks` has the last word."""
+"""The actions that are offered for problems. Each action's own check has the last word."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Final
 
+from journal._base.codec.keys import decode_key
+from journal._base.storage import Reader
 from journal._engine.consumers.repairs import cursor_actions
 from journal._engine.consumers.repairs.resolutions import needs_resolution
 from journal._engine.effects import ledger
@@ -14,25 +16,26 @@ from journal._ops import checks
 from journal._ops.reports.causes import was_resent
 from journal._ops.reports.cursor_facts import CursorFacts
 from journal._ops.reports.failed_events import FailedEvent
+from journal._ops.reports.holds import RELEASE_WARNING
 from journal._ops.reports.outages import RETRIED_REASONS, Outages
 from journal._ops.restore.lost_work import Holder
+from journal._ops.restore.release import require_confirmation
 from journal.errors import JournalError
 from journal.values.admin import CursorAction
 from journal.values.problems import Problem, Remedy
 
 _FIXABLE_REASONS: Final = ("failed", "error", "conflict", "changed", "dismissed", "orphaned", "skipped")
 """The stops that end once their cause is fixed."""
-_CHECKED: Final = "checked the provider"
+CHECKED: Final = "checked the provider"
+"""The suggested reason for a resolution."""
 
 
 def for_failure(facts: CursorFacts, failed: FailedEvent, outages: Outages, holders: list[Holder]) -> Iterator[Remedy]:
     """Yield the remedies for a failed event, which waits for the release of `holders`."""
-    for name, subject in holders:
-        purpose = (
-            f"If you can't wait for what {subject} {name!r} has lost, release it now. "
-            "Its effects and timers then run, even if something that it has lost had cancelled them"
-        )
-        yield Remedy("release", purpose, {f"{subject}s": [name]}, "checked")
+    if holders and can_release(facts.store):
+        for name, subject in holders:
+            purpose = f"If you can't wait for what {subject} {name!r} has lost, release it now. {RELEASE_WARNING}"
+            yield Remedy("release", purpose.removesuffix("."), {f"{subject}s": [name]}, "checked")
     yield from _for_effect(facts, failed)
     # The outage has one retry for all of its events. Parking one of them would only bring the next into the report.
     # An operator who kept following that advice would drop the work of one customer after another, including their
@@ -44,32 +47,54 @@ def for_failure(facts: CursorFacts, failed: FailedEvent, outages: Outages, holde
         yield from _to_pass(facts, failed)
 
 
+def can_release(reader: Reader) -> bool:
+    """Return whether a release would be accepted."""
+    return _is_accepted(partial(require_confirmation, reader))
+
+
 def _for_effect(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:
     problem, state = failed.problem, failed.state
     if problem.key is None or state is None or ledger.record_of(state) is None:
         return
-    effect: dict[str, Any] = {"key": problem.key}
     match problem.reason:
         case "uncertain" | "proof-rejected" if was_resent(facts.store, state):
             # A resolution must name the new attempt, which the operator's earlier check doesn't cover.
-            effect["expected_position"] = state.position
-            yield Remedy("resolve", "If it happened", effect, _CHECKED, "accepted")
-            if problem.reason == "uncertain":
-                yield Remedy("resolve", "If no attempt succeeded, let it run again", effect, _CHECKED, "not-performed")
+            yield from for_attempt(facts.store, state)
         case "uncertain":
-            yield Remedy("resolve", "To record the outcome", effect, _CHECKED)
+            yield Remedy("resolve", "To record the outcome", {"key": problem.key}, CHECKED)
         case "proof-rejected":
             purpose = "To record that it happened"
-            yield Remedy("resolve", purpose, effect, "result cannot be stored", "accepted")
+            yield Remedy("resolve", purpose, {"key": problem.key}, "result cannot be stored", "accepted")
         case "owner-silent":
-            owner = {"owner": f"{state.record.owner:016x}"}
-            yield Remedy("retire_owner", "Once you are sure that the process has ended", owner, "its process has ended")
+            yield to_retire(f"{state.record.owner:016x}")
         case "dismissed":
-            purpose = "If it has happened, even by hand"
-            yield Remedy("resolve", purpose, effect | {"expected_position": state.position}, _CHECKED, "accepted")
+            yield to_resolve(state, "accepted", "If it has happened, even by hand")
             yield from _to_revive(facts, state)
         case _:
             yield to_show(problem)
+
+
+def for_attempt(reader: Reader, state: ledger.State) -> Iterator[Remedy]:
+    """Yield a remedy for each possible outcome of an effect's latest attempt."""
+    if ledger.is_found(state.record):
+        yield Remedy("describe_effect", "To see what the lookup found", {"key": decode_key(state.record.key)})
+        yield to_resolve(state, "as-found", "If that is a success of this effect, accept it")
+    else:
+        yield to_resolve(state, "accepted", "If it happened")
+    if not ledger.is_logged_success(state.record) and not checks.has_known_success(reader, state.record):
+        yield to_resolve(state, "not-performed", "If no attempt succeeded, let it run again")
+
+
+def to_resolve(state: ledger.State, outcome: Any, purpose: str) -> Remedy:
+    """Offer to record the outcome of one attempt. That is refused if the effect has been sent again since."""
+    attempt = {"key": decode_key(state.record.key), "expected_position": state.position}
+    return Remedy("resolve", purpose, attempt, CHECKED, outcome)
+
+
+def to_retire(owner: str) -> Remedy:
+    """Offer to retire a process that no longer responds."""
+    purpose = "Once you are sure that the process has ended"
+    return Remedy("retire_owner", purpose, {"owner": owner}, "its process has ended")
 
 
 def _to_revive(facts: CursorFacts, state: ledger.State) -> Iterator[Remedy]:
@@ -130,14 +155,15 @@ def to_park(facts: CursorFacts, problem: Problem, state: ledger.State | None = N
     name, position, force = facts.name, problem.position, problem.may_have_happened
     if position is None:
         return
+    unfinished = [*facts.survey.unsettled, *([state] if state and ledger.is_open(state) else [])]
     if facts.row.kind is None:
+        force = force or not _is_accepted(partial(checks.check_outcomes_known, name, facts.row, position, unfinished))
         move = _without_defaults(name=name, to=position, force=force) | {"expected_position": facts.row.cursor}
         purpose = "To continue without this event's remaining effects, once your program reads the saved cursor again"
         yield Remedy("move_cursor", purpose, move, "blocks later events")
         return
 
     def check() -> None:
-        unfinished = [*facts.survey.unsettled, *([state] if state and ledger.is_open(state) else [])]
         parking = checks.Parking.read(facts.store, name, position)
         parking.check(facts.store, facts.row, facts.survey.indexes, unfinished, force=force)
 
@@ -172,7 +198,7 @@ def for_parked(
             "If you can't find out, record that its outcome is unknown"
         )
         effect = {"key": in_doubt.key, "expected_position": in_doubt.position}
-        yield Remedy("resolve", purpose, effect, _CHECKED, "uncertain")
+        yield Remedy("resolve", purpose, effect, CHECKED, "uncertain")
     if may_dismiss and _is_accepted(partial(checks.check_dismissal, facts.store, last)):
         purpose = "To dismiss it, which unblocks the retries behind it" if blocks_retries else "To dismiss it"
         yield Remedy("dismiss_event", purpose, event, "no longer needed")

@@ -35,14 +35,12 @@ def release(ctx: Context, streams: Iterable[str], consumers: Iterable[str], *, g
     # Begin with an empty release. The lost requests that were enqueued too early need another turn even if no stream
     # is free, and a read-only handle has to raise even if nothing is held.
     yield storage.Decision(partial(_releasing, {}, restored_at))
-    restore = yield from Read(storage.read_restored)
-    if restore is None or not restore.confirmed_at:
-        raise ValueError("the journal has no confirmed restore, so nothing can be released. See `journal status`.")
+    confirmed_at = yield from Read(require_confirmation)
 
     free = yield from Read(partial(_find_free, named, give_up), is_long=True)
     released: list[Holder] = []
     for page in pages(free):
-        yield from _excuse_late_timers(ctx, _streams_in(page), restore.confirmed_at)
+        yield from _excuse_late_timers(ctx, _streams_in(page), confirmed_at)
         losses = {holder: free[holder] for holder in page}
         result = yield from storage.Decision(partial(_releasing, losses, restored_at))
         if isinstance(result, storage.Conflict):  # Another failover has happened, which needs its own confirmation.
@@ -52,6 +50,14 @@ def release(ctx: Context, streams: Iterable[str], consumers: Iterable[str], *, g
     yield from resolutions.wake_held_events(ctx)
     still_held = yield from Read(lambda store: store.count(HOLDS), is_long=True)
     return Released(count=len(released), still_held=still_held)
+
+
+def require_confirmation(reader: storage.Reader) -> int:
+    """Return when the latest restore was confirmed. Raise if it wasn't, even if an earlier one has left some holds."""
+    restore = storage.read_restored(reader)
+    if restore is None or not restore.confirmed_at:
+        raise ValueError("the journal has no confirmed restore, so nothing can be released. See `journal status`.")
+    return restore.confirmed_at
 
 
 def _holders(names: Iterable[str], subject: HoldSubject) -> set[Holder]:

@@ -1097,6 +1097,26 @@ def test_release_needs_a_confirmed_restore(service: Service) -> None:
         service.release()
 
 
+def test_release_is_not_offered_until_a_second_restore_is_confirmed(
+    service: Service, open_journal: Callable[..., Journal], tmp_path: Path
+) -> None:
+    def reasons_with_release(j: Journal) -> set[str]:
+        problems = j.admin.status().problems
+        return {each.reason for each in problems for remedy in each.remedies if remedy.action == "release"}
+
+    service.lose(lambda: service.owe("ann"))
+    service.owe("ann")
+    assert service.recover() == "ann"
+    assert reasons_with_release(service.j) == {"held", "restored"}
+
+    service.j.store.backup(tmp_path / "second-backup")
+    journal.restore(tmp_path / "second-backup", tmp_path / "second-copy", clock=service.clock)
+    second = open_journal(tmp_path / "second-copy")
+
+    assert {"held", "restored"} <= {each.reason for each in second.admin.status().problems}
+    assert reasons_with_release(second) == set()
+
+
 def test_loss_that_is_confirmed_during_a_release_keeps_its_stream_held(
     service: Service, races: Races, tmp_path: Path
 ) -> None:

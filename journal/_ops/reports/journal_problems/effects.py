@@ -6,11 +6,11 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any, Final
 
-from journal._base.codec.keys import encode_key
 from journal._engine.effects import ledger
 from journal._ops.reports import details, labels
 from journal._ops.reports.effect_states import ADVICE, CONTINUED_ADVICE, state_of
-from journal._ops.reports.journal_problems.survey import CHECKED, Survey, omitted, resolution, unlisted
+from journal._ops.reports.journal_problems.survey import Survey, omitted, unlisted
+from journal._ops.reports.remedies import CHECKED, for_attempt, to_retire
 from journal.values.admin import Duplicate, EffectDetail, RunningEffect
 from journal.values.problems import Problem, Remedy
 
@@ -55,12 +55,13 @@ def _describe_uncertain(survey: Survey, states: list[ledger.State], *, is_contin
     """Yield a problem for each group of effects with one cause, and for each effect that needs its own resolution."""
     reason = "continued-effect" if is_continued else "uncertain-effect"
     noun = "Uncertain effects that block nothing" if is_continued else "Uncertain effects"
-    grouped = states[: survey.depth.continued if is_continued else survey.depth.uncertain]
+    depth = survey.depth.continued if is_continued else survey.depth.uncertain
+    grouped = {state.position: state for state in states[:depth]}
     is_cut = len(grouped) < len(states)
-    groups: defaultdict[object, list[EffectDetail]] = defaultdict(list)
-    urgent = {state.record.key for state in states if not is_continued or state.record.consumer in survey.scripts}
+    urgent = {state.position for state in states if not is_continued or state.record.consumer in survey.scripts}
     through = max((state.position for state in states), default=0)
-    for state in grouped:
+    groups: defaultdict[object, list[EffectDetail]] = defaultdict(list)
+    for state in grouped.values():
         effect = details.effect_detail(survey.store, state, survey.indexes)
         groups[effect.record.key if _needs_own_resolution(effect) else (None, effect.group)].append(effect)
 
@@ -70,11 +71,14 @@ def _describe_uncertain(survey: Survey, states: list[ledger.State], *, is_contin
         advice = [CONTINUED_ADVICE] if is_continued else [ADVICE[each] for each in sorted(set(map(state_of, effects)))]
         if first.was_resent:
             advice.append(_RESENT_ADVICE)
-        remedies = _resolve_attempt(first) if is_alone else _resolve_group(first, through, is_continued=is_continued)
+        if is_alone:
+            remedies = for_attempt(survey.store, grouped[first.record.position])
+        else:
+            remedies = _resolve_group(first, through, is_continued=is_continued)
         yield Problem(
             reason,
             f"{noun} ({'at least ' if is_cut and not is_alone else ''}{len(effects):,})",
-            any(encode_key(effect.record.key) in urgent for effect in effects),
+            any(effect.record.position in urgent for effect in effects),
             len(effects),
             is_lower_bound=is_cut and not is_alone,
             error=first.cause,
@@ -84,10 +88,10 @@ def _describe_uncertain(survey: Survey, states: list[ledger.State], *, is_contin
             may_have_happened=first.may_have_happened,
             rows=tuple(_row_of(survey, effect) for effect in listed),
             advice="\n".join([*omitted(len(effects) - len(listed)), *advice]),
-            remedies=(*(_retire(effect) for effect in effects if effect.silent_owner), *remedies),
+            remedies=(*(to_retire(effect.silent_owner) for effect in effects if effect.silent_owner), *remedies),
         )
     rest = states[len(grouped) :]
-    yield from unlisted(reason, len(rest), noun.lower(), needs_operator=any(each.record.key in urgent for each in rest))
+    yield from unlisted(reason, len(rest), noun.lower(), needs_operator=any(each.position in urgent for each in rest))
 
 
 def _needs_own_resolution(effect: EffectDetail) -> bool:
@@ -102,22 +106,6 @@ def _row_of(survey: Survey, effect: EffectDetail) -> dict[str, object]:
     elif effect.was_resent:
         state += " (sent again since it was resolved)"
     return {"effect": labels.effect_label(survey.store, effect.record.key), "state": state, "key": effect.call}
-
-
-def _retire(effect: EffectDetail) -> Remedy:
-    return Remedy("retire_owner", "Once you are sure that the process has ended", {"owner": effect.silent_owner})
-
-
-def _resolve_attempt(effect: EffectDetail) -> Iterator[Remedy]:
-    """Yield a remedy for each possible outcome of an effect's latest attempt."""
-    key, position = effect.record.key, effect.record.position
-    if effect.is_found:
-        yield Remedy("describe_effect", "To see what the lookup found", {"key": key})
-        yield resolution(key, position, "as-found", "If that is a success of this effect, accept it")
-    else:
-        yield resolution(key, position, "accepted", "If it happened")
-    if state_of(effect) not in ("result-lost", "proof-rejected"):  # Those have certainly succeeded.
-        yield resolution(key, position, "not-performed", "If no attempt succeeded, let it run again")
 
 
 def _resolve_group(first: EffectDetail, through: int, *, is_continued: bool) -> Iterator[Remedy]:
@@ -148,7 +136,7 @@ def _describe_hung(survey: Survey, running: RunningEffect) -> Problem:
         may_have_happened=True,
         worker=running.worker,
         advice=_HUNG_ADVICE,
-        remedies=(_retire(effect), history) if effect and effect.silent_owner else (history,),
+        remedies=(to_retire(effect.silent_owner), history) if effect and effect.silent_owner else (history,),
     )
 
 

@@ -11,11 +11,13 @@ from journal._base.format.records import FAILED
 from journal._base.storage import prefix_end
 from journal._engine.effects import ledger
 from journal._engine.effects.after_restore import logged_effects
+from journal._ops import checks
 from journal._ops.reports import details, labels
 from journal._ops.reports.effect_states import ADVICE, state_of
-from journal._ops.reports.journal_problems.survey import Survey, omitted, resolution, unlisted
+from journal._ops.reports.journal_problems.survey import Survey, omitted, unlisted
 from journal._ops.reports.outages import is_in_outage
 from journal._ops.reports.permanent_failures import IN_DOUBT_ADVICE, REPEATED_ADVICE, UNWANTED_ADVICE, find_failures
+from journal._ops.reports.remedies import to_resolve
 from journal._ops.reports.waiting import failures_max
 from journal.values.admin import EffectDetail
 from journal.values.problems import Problem, Remedy
@@ -110,16 +112,16 @@ def _describe_in_doubt(survey: Survey, state: ledger.State) -> Problem:
     advice = [IN_DOUBT_ADVICE]
     if logged_effects.has_lost_success(survey.store, failure.key):
         advice.append(_LOST_SUCCESS)
-    remedies = [resolution(failure.key, failure.position, "accepted", "If it happened")]
+    remedies = [to_resolve(state, "accepted", "If it happened")]
     if any(cursor.name == consumer and is_in_outage(cursor) for cursor in survey.facts.cursors):
         advice.append("If it didn't happen, leave it until the consumer's outage has ended.")
     elif consumer:
         purpose = "If it didn't happen, or you have undone it, dismiss its event"
         event = {"name": consumer, "position": state.record.event_position}
         remedies.append(Remedy("dismiss_event", purpose, event, "obsolete"))
-    else:
+    elif not checks.has_known_success(survey.store, state.record):
         purpose = "If it didn't happen, record that. The next call with its key will then run it again"
-        remedies.append(resolution(failure.key, failure.position, "not-performed", purpose))
+        remedies.append(to_resolve(state, "not-performed", purpose))
     return Problem(
         "failed-in-doubt",
         "A failed effect may have happened",

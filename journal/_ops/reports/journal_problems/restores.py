@@ -14,7 +14,8 @@ from journal._engine.log.cursors import read_row
 from journal._engine.log.outbox import count_awaiting_release
 from journal._ops.reports import holds, missing_effects
 from journal._ops.reports.holds import LackingList, Loss
-from journal._ops.reports.journal_problems.survey import CHECKED, Survey, omitted
+from journal._ops.reports.journal_problems.survey import Survey, omitted
+from journal._ops.reports.remedies import CHECKED, can_release
 from journal._ops.reports.restore_steps import RESTORE_STEPS
 from journal._ops.retention.history import read_outcomes
 from journal.values.problems import Problem, Remedy
@@ -73,7 +74,7 @@ def collect(survey: Survey) -> Iterator[Problem]:
 def _describe_holds(survey: Survey) -> Problem:
     lacking = holds.list_lacking(survey.store, survey.depth.listed, survey.depth.losses)
     remedies = [remedy for loss in lacking.losses for remedy in _repeat(survey, loss)]
-    if not survey.facts.restore:  # After another restore, nothing can be released until that is confirmed too.
+    if can_release(survey.store):
         incomplete = {(loss["name"], loss["subject"]) for loss in lacking.losses}
         if len(incomplete) < survey.facts.held_streams:
             remedies.append(_RELEASE_COMPLETE)

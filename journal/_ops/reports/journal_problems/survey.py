@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
-
 import msgspec
 
 from journal._base.storage import Store
@@ -11,10 +9,7 @@ from journal._engine.consumers.repairs.cursor_actions import Indexes
 from journal._engine.effects import ledger
 from journal._ops.reports.depth import Depth
 from journal.values.admin import Status
-from journal.values.problems import Problem, Remedy
-
-CHECKED: Final = "checked the provider"
-"""The suggested reason for a resolution."""
+from journal.values.problems import Problem
 
 
 class Survey(msgspec.Struct, frozen=True):
@@ -34,11 +29,6 @@ class Survey(msgspec.Struct, frozen=True):
     facts: Status
     uncertain: list[ledger.State]
     scripts: frozenset[str]
-
-
-def resolution(key: Any, position: int, outcome: Any, purpose: str) -> Remedy:
-    """Return a remedy that records the outcome of one attempt, and is refused if the effect was sent again since."""
-    return Remedy("resolve", purpose, {"key": key, "expected_position": position}, CHECKED, outcome)
 
 
 def omitted(count: int) -> list[str]:
