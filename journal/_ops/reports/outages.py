@@ -226,32 +226,6 @@ def describe_outage(outage: Outage) -> str:
     return f"{streams} {'waits' if outage.groups == 1 else 'wait'} for provider {outage.provider!r}, which {cause}"
 
 
-def describe_outages(status: CursorStatus) -> list[str]:
-    """Return a sentence for each of a consumer's outages."""
-    ending = "." if status.is_running else " (as of the consumer's last run)."
-    sentences = [describe_outage(outage) + ending for outage in status.outages]
-    if status.unlisted_outages:
-        sentences.append(f"Streams also wait for {format_count(status.unlisted_outages, 'other provider')}.")
-    return sentences
-
-
-def named_outages(status: CursorStatus) -> list[Outage]:
-    """Return the outages of the providers that a consumer's intents name."""
-    return [outage for outage in status.outages if outage.provider is not None]
-
-
-def describe_blocked(status: CursorStatus) -> str | None:
-    """Count what waits after a failure, or return `None` if nothing does. A provider's total isn't counted twice."""
-    if named := [outage for outage in named_outages(status) if not outage.is_slow]:
-        others = status.blocked_groups - sum(outage.failed for outage in named)
-        is_known = not status.unlisted_outages and not any(outage.is_lower_bound for outage in named)
-        return format_count(others, "other stream") if is_known and others > 0 else None
-    if not status.blocked_groups:
-        return None
-    events = max(status.deferred_events - status.not_ready - status.behind_not_ready, status.blocked_groups)
-    return f"{format_count(status.blocked_groups, 'stream')}, {format_count(events, 'event')}"
-
-
 def is_in_outage(status: CursorStatus) -> bool:
     """Return whether a running consumer has an outage, during which no report offers to park or dismiss an event.
 

@@ -176,7 +176,9 @@ def _missing_process(facts: CursorFacts, due: Committed | None, due_at: int) -> 
         advice = advice_for(row.kind, "stopped")
         yield facts.problem("stopped", _SUMMARIES["unattended"], blocks_others=True, advice=advice)
     else:
-        yield _stall(facts, "unattended", due, remedies=(remedies.to_delete(facts.name),))
+        # The event is only an example, so someone who asks about one stream doesn't get that of another.
+        example = due if due and facts.selection.includes(due.stream) else None
+        yield _stall(facts, "unattended", example, remedies=(remedies.to_delete(facts.name),))
 
 
 def _endless_event(facts: CursorFacts) -> Iterator[Problem]:

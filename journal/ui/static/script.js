@@ -10,7 +10,8 @@ const isPaused = () => sessionStorage.getItem("journal-paused") === "true";
 
 function update(region, fresh) {
   const focused = region.contains(document.activeElement) ? document.activeElement : null;
-  const kept = fresh.hidden ? "form[data-edited]" : "form";
+  // A remedy records no outcome, and names its event. It only has to stay while the operator is typing its reason.
+  const kept = fresh.hidden ? "form[data-edited]" : "form[data-edited], form:not(.remedy), .remedy input:focus";
   if (region.querySelector(kept)) {
     // Don't refresh a form, even an empty one. The operator may have checked with the provider just before a
     // consumer made a new attempt. With the new position, the form would record that outcome for the wrong attempt.

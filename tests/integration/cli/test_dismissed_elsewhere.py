@@ -79,7 +79,7 @@ def test_command_that_status_prints_lets_the_consumer_continue(service: Service,
 def test_command_on_the_consumers_page_sends_the_effect_after_all(service: Service) -> None:
     with TestClient(create_app(service.shop.j, authorize=lambda _: "ann"), base_url="http://localhost") as site:
         page = html.unescape(site.get("/consumer", params={"name": "orders"}).text)
-        (link,) = re.findall('href="([^"]*)">open its page<', page)
+        (link,) = set(re.findall(r'href="(/effect\?.*?)" title', page))
         assert "Its event was dismissed" in site.get(link).text
 
     (command,) = re.findall("<bdi>journal (retry .*?)</bdi>", page)

@@ -75,7 +75,7 @@ def test_alarm_shows_the_latest_error_despite_cancellations(j: Journal, location
     charge(j, [*["no funds", "cancelled"] * 9, "key expired", "cancelled"], is_handled=is_handled)
 
     assert j.admin.status().latest_errors == {"charge": "DeclinedError: key expired"}
-    assert "The latest error is <code><bdi>DeclinedError: key expired" in page(j)
+    assert "<dt>Error</dt> <dd><code><bdi>DeclinedError: key expired" in page(j)
     j.close()
     assert (
         "'charge' failed ten times in a row\n  Error:    DeclinedError: key expired\n" in run("status", location).stdout

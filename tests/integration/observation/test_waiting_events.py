@@ -172,7 +172,7 @@ def test_concurrent_consumer_with_many_long_polls_is_green(cloud: Cloud) -> None
         wait_until(lambda: cloud.status().blocked_groups)
         assert [event.stream for event in cloud.status().waiting] == ["broken"]
         with mounted(cloud.j) as client:
-            assert "Blocked: 1 stream, 1 event." in client.get("consumers").text
+            assert "1 in all, oldest first" in client.get("consumer?name=tenants").text
 
 
 @pytest.mark.parametrize("concurrency", [1, 2])

@@ -142,7 +142,7 @@ def test_removed_check_needs_an_operator_until_it_is_replaced(
         assert list(j.store.verify()) == []
         assert "drain(replace_checks=True)" in run("status", postgres_url).output
         with mounted(j) as client:
-            assert "The outbox keeps 1 event" in client.get("").text
+            assert "can append 1 of them" in client.get("").text
 
         assert j.drain(replace_checks=True) == 1
         enqueue(j, postgres_server, -2)

@@ -1,4 +1,5 @@
 import contextlib
+import html
 import json
 import re
 import subprocess
@@ -8,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import httpx
+from playwright.sync_api import Locator, Page, expect
 from starlette.routing import Mount, Router
 
 from journal import Committed, Intent, Journal, NotPerformed
@@ -28,8 +30,7 @@ ACTION_PATHS = (
     "pause",
     "restore",
     "holds",
-    "consumer",
-    "parked",
+    "remedy",
     "dismiss",
     "cursor",
     "repair",
@@ -100,3 +101,27 @@ def journal_ui(directory: Path, *options: str, location: str | None = None, port
         finally:
             process.terminate()
         assert process.stdout.read() == b""
+
+
+def remedy(page: Page | Locator, action: str, has_text: str = "") -> Locator:
+    """Locate the forms of the remedies with an action."""
+    return page.locator(f".remedy[data-remedy={action}]", has_text=has_text)
+
+
+def apply(page: Page, action: str, confirmation: str, has_text: str = "") -> None:
+    """Submit the first form of a remedy that only needs a reason."""
+    form = remedy(page, action, has_text).first
+    form.get_by_label("Reason").fill("ticket 47")
+    with page.expect_navigation():
+        form.get_by_role("button").click()
+    expect(page.get_by_role("status")).to_contain_text(confirmation)
+
+
+def remedy_request(client: httpx.Client, path: str, command: str) -> dict[str, Any]:
+    """Return the arguments of `client.post` for the first form on a page whose command matches a pattern."""
+    response = client.get(path)
+    forms = r'data-command="([^"]*)" method="post" action="([^"]*)".*?name="remedy" value="(\w+)"'
+    for shown, target, fingerprint in re.findall(forms, response.text, re.DOTALL):
+        if re.search(command, html.unescape(shown)):
+            return {"url": response.url.join(html.unescape(target)), "data": {"remedy": fingerprint, "reason": "x"}}
+    raise AssertionError(f"{path} has no form for {command}")

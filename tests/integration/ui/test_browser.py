@@ -25,9 +25,11 @@ from tests.integration.ui.support import (
     LOST_KEY,
     PAGES,
     PAUSE,
+    apply,
     journal_ui,
     mounted,
     order,
+    remedy,
 )
 from tests.support.airline import DOWN, Airline, passengers
 from tests.support.browser import serve
@@ -64,7 +66,7 @@ def test_mail_lost_in_a_crash_is_resent_and_arrives_once(page: Page, shop: Shop,
         assert shop.providers.mails == [("order-7", "reminder")]
 
         page.goto(link)
-        page.locator(".row").get_by_role("link", name="receipt").click()
+        page.locator(".problem").get_by_role("link", name="receipt").first.click()
         expect(page.locator("#records")).to_contain_text("ann@example.org")
         page.get_by_label("It did not happen: resend").check()
         page.get_by_label("Reason").fill("not in the mail log")
@@ -88,7 +90,7 @@ def test_logs_pass_the_audit_after_an_effect_is_resolved(
     monkeypatch.setenv("JOURNAL_LOG", str(tmp_path / "operator.log"))
     with journal_ui(tmp_path, "--allow-writes") as link:
         page.goto(link)
-        page.locator(".card", has_text="Stuck consumers").get_by_role("link", name="mail").click()
+        page.locator(".problem").get_by_role("link", name="mail").first.click()
         page.get_by_label("It happened").check()
         page.get_by_label("Receipt or result").fill("null")
         page.get_by_label("Store it as").select_option("json")
@@ -218,7 +220,7 @@ def test_hostile_text_is_inert_and_every_linked_page_fits_a_phone(page: Page, tm
                 assert page.locator("[data-evil]").count() == 0, url
                 text, width, links = page.evaluate(
                     "[document.body.innerText, document.documentElement.scrollWidth,"
-                    " [...document.querySelectorAll('.row a, td a')].map(link => link.href)]"
+                    " [...document.querySelectorAll('.row a, td a, a.button[href*=pause]')].map(link => link.href)]"
                 )
                 assert ("onerror=alert(1)>{{7*7}}" in text, "\u202e" in text, width) == (True, False, 360), url
                 seen += text
@@ -228,7 +230,7 @@ def test_hostile_text_is_inert_and_every_linked_page_fits_a_phone(page: Page, tm
             visited = Counter(url.partition("?")[0] for url in urls)
             assert (visited["effect"], visited["pause"]) == (6, 1)
             assert JARGON.findall(seen) == []
-            for title in ("Send selected again", "Known duplicate", "Parked events", "Record outcome"):
+            for title in ("Send selected again", "Known duplicate", "An event is parked", "Record outcome"):
                 assert title in seen
             page.goto(f"{client.base_url}effects?failed=1")
             resend_all(page)
@@ -323,8 +325,7 @@ def test_outage_is_cleared_with_two_forms(page: Page, invoices: Invoices) -> Non
         expect(page.get_by_role("status")).to_contain_text("Queued 24 effects to be sent again.")
 
         expect(page.locator("#navigation .count").first).to_have_text("1 to review")
-        page.get_by_role("link", name="Resolve", exact=True).click()
-        page.get_by_title('["charge","lost"]').click()
+        page.get_by_title('["charge","lost"]').first.click()
         record_outcome(page, "It did not happen: resend")
     invoices.recover()
     assert invoices.charges == [*refused, "lost"]
@@ -338,7 +339,7 @@ def test_incident_with_four_causes_is_cleared_one_cause_at_a_time(page: Page, tm
 
         def open_first_effect(cause: str, *, count: int) -> None:
             page.goto(str(client.base_url))
-            page.locator("#attention .row", has_text=cause).get_by_role("link", name="Resolve", exact=True).click()
+            remedy(page.locator(".problem", has_text=cause), "resolve_group").get_by_role("button").last.click()
             expect(page.locator("td.call")).to_have_count(count)
             page.locator("td.call a").first.click()
 
@@ -377,9 +378,7 @@ def test_unchecked_effect_is_left_out_of_a_resolution(page: Page, tmp_path: Path
         page.get_by_label("Select all").check()
         page.get_by_label('Select ["mail",7]').uncheck()
         expect(page.locator(".selected")).to_have_text("23 selected")
-        page.get_by_label("They happened").check()
-        page.get_by_label("Receipt or result").fill("null")
-        page.get_by_label("Store it as").select_option("json")
+        page.get_by_label("Accept the found results").check()
         page.get_by_label("Reason").fill("in the mail log")
         page.get_by_role("button", name="Resolve selected").click()
 
@@ -389,7 +388,7 @@ def test_unchecked_effect_is_left_out_of_a_resolution(page: Page, tmp_path: Path
 
 def test_missing_mirror_is_shown_and_refuses_actions_until_it_returns(page: Page, tmp_path: Path) -> None:
     mirror = Volume(tmp_path / "mirror")
-    notice = page.locator(".notice", has_text="The mirror needs attention")
+    notice = page.locator(".problem", has_text="The mirror needs attention")
     with (
         journal.open(tmp_path / "journal", mirror=mirror.path, create=True) as j,
         mounted(j, allow_writes=True) as client,
@@ -452,7 +451,7 @@ def test_pages_of_a_stuck_order_tell_what_was_sent_and_what_waits(page: Page, tm
 
         with mounted(j) as client:
             page.goto(str(client.base_url))
-            page.locator(".card", has_text="Stuck consumers").get_by_role("link", name="checkout").click()
+            page.locator(".problem h2").get_by_role("link", name="checkout").first.click()
             expect(page.locator(".waiting-events")).to_contain_text(f"Event tried {tries} times, counting lookups")
 
             page.locator(".waiting-events").get_by_role("link", name="order-7", exact=True).click()
@@ -477,14 +476,12 @@ def test_page_of_an_outage_names_the_provider_until_it_is_back(page: Page, tmp_p
             airline.book("ann", "bob", "cyd", steps=["seats", "payments"])
             page.goto(str(client.base_url))
             page.get_by_role("link", name="trips").first.click()
-            heading = page.locator("#heading")
+            heading = page.locator("#problems")
             expect(heading).to_contain_text("7 streams wait for provider 'payments', which is at its in-doubt limit")
             expect(heading).to_contain_text("the consumer will catch up by itself")
 
             del airline.troubles["payments"]
-            page.get_by_label("Retry all 4 streams").check()
-            page.locator("form", has_text="How should the consumer continue?").get_by_label("Reason").fill("it's back")
-            page.get_by_role("button", name="Apply").click()
+            apply(page, "retry_consumer", "will try again", has_text="trips --reason")
 
             airline.wait_for("ann", "bob", "cyd")
             expect(heading).not_to_contain_text("wait for provider")

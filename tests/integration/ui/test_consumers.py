@@ -6,16 +6,16 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 
+import httpx
 import pytest
 from playwright.sync_api import Page, expect
 from prometheus_client import CollectorRegistry
 
 import journal
-from journal._base.support.times import to_nanoseconds
 from journal._engine.consumers.repairs import cursor_actions
 from journal.contrib.prometheus import JournalCollector
 from journal.testing import ManualClock
-from tests.integration.ui.support import HOSTILE, mounted
+from tests.integration.ui.support import HOSTILE, apply, mounted, remedy, remedy_request
 from tests.support.exports import Exports
 from tests.support.payouts import Payouts
 from tests.support.races import Races
@@ -32,7 +32,7 @@ def stuck_consumer(page: Page, j: journal.Journal) -> Iterator[None]:
     """Go from the overview to the page of the stuck consumer."""
     with mounted(j, allow_writes=True) as client:
         page.goto(str(client.base_url))
-        page.locator(".card", has_text="Stuck consumers").get_by_role("link", name="receipts").click()
+        page.locator(".problem h2").get_by_role("link", name="receipts").first.click()
         expect(page.locator("#heading .badge")).to_have_text("stuck")
         yield
 
@@ -49,15 +49,14 @@ def test_refused_address_is_parked_and_runs_once_it_is_fixed(page: Page, tmp_pat
     receipts = Receipts(tmp_path)
     receipts.order("gone", "ann")
     with receipts.running() as j, stuck_consumer(page, j):
-        expect(page.locator("#heading")).to_contain_text("550 no such mailbox")
-        page.get_by_label("Park the event").check()
-        submit(page, "Apply", "was parked")
+        expect(page.locator("#problems")).to_contain_text("550 no such mailbox")
+        apply(page, "park_event", "was parked")
         expect(page.locator("#history")).to_contain_text("ana: ticket 47")
         wait_until_current(j)
         assert recorded(j) == SHIPPED | {"mail gone": "failed"}
 
         receipts.refused.clear()
-        submit(page, "Run event", "will try the parked event")
+        apply(page, "retry_consumer", "will try again")
         wait_until(lambda: not status_of(j).parked)
     assert receipts.done == [*SHIPPED, "mail gone", "ship gone"]
 
@@ -67,11 +66,9 @@ def test_event_that_ends_the_process_is_parked(page: Page, tmp_path: Path) -> No
     Exports(tmp_path).exit_in_process(4)
     with journal.open(tmp_path, create=True) as j, mounted(j, allow_writes=True) as client:
         page.goto(str(client.base_url))
-        page.locator(".card", has_text="Stuck consumers").get_by_role("link", name="exports").click()
-        expect(page.locator("#heading")).to_contain_text("what ends the process")
-        page.get_by_label("Park the event").check()
-        page.get_by_label("Even if an effect may have happened").check()
-        submit(page, "Apply", "was parked")
+        page.locator(".problem h2").get_by_role("link", name="exports").first.click()
+        expect(page.locator("#problems")).to_contain_text("what ends the process")
+        apply(page, "park_event", "was parked")
         assert [each.op_id for each in status_of(j).parked] == ["huge"]
 
 
@@ -82,10 +79,9 @@ def test_delay_of_recover_is_shown_and_ended(page: Page, tmp_path: Path) -> None
         j.append("orders", 1, op_id="1")
         j.recover("receipts", intents=lambda _: [mail])
         page.goto(str(client.base_url.join("consumer?name=receipts")))
-        expect(page.locator("#records")).to_contain_text("Delayed until")
+        expect(page.locator("#problems")).to_contain_text("Next try")
         expect(page.locator("#heading .badge")).to_have_text("delayed")
-        page.get_by_label("Retry now").check()
-        submit(page, "Apply", "will try again")
+        apply(page, "retry_consumer", "will try again")
         assert j.recover("receipts", intents=lambda _: [mail]).ran == 1
 
 
@@ -107,10 +103,10 @@ def test_declined_payout_is_paid_once(page: Page, tmp_path: Path, request: pytes
         assert payouts.recover() == []
 
         page.get_by_role("link", name="run the parked event").click()
-        submit(page, "Run event", "will try the parked event")
+        apply(page, "retry_consumer", "will try again")
         assert payouts.recover() == ["pay ann", "mail ann"]
         assert payouts.recover() == []
-        expect(page.locator("#permanent-failures, #parked")).to_have_count(0)
+        expect(page.locator("#permanent-failures, .problem")).to_have_count(0)
 
 
 @pytest.mark.needs("chromium")
@@ -126,7 +122,7 @@ def test_permanent_failures_are_dismissed_and_resent_alone_and_as_a_group(
         payouts.closed.clear()
 
         page.goto(str(client.base_url))
-        page.get_by_role("link", name="4 permanent failures").click()
+        page.locator(".problem", has_text="Permanent failures (4").get_by_role("link", name="payouts").click()
         page.locator("#permanent-failures").get_by_role("link", name="s1").click()
         submit(page, "Dismiss event", "was dismissed")
 
@@ -136,7 +132,7 @@ def test_permanent_failures_are_dismissed_and_resent_alone_and_as_a_group(
         assert payouts.recover() == ["pay s2", "mail s2"]
 
         page.goto(f"{client.base_url}consumers")
-        page.get_by_role("link", name="2 permanent failures").click()
+        page.locator(".row", has_text="Permanent failures (2").get_by_role("link", name="payouts").click()
         page.get_by_role("link", name="Resend the effects with this cause").click()
         page.get_by_role("checkbox").first.check()
         submit(page, "Send selected again", "2 effects")
@@ -160,9 +156,8 @@ def test_unfinished_repair_needs_an_operator_until_it_is_dismissed(page: Page, t
         page.goto(str(client.base_url))
         expect(page.get_by_role("main")).not_to_contain_text("No action required.")
         expect(page.locator("#navigation .count")).to_have_text("1 to review")
-        page.get_by_role("link", name="Run or dismiss").click()
-        expect(page.locator("#parked")).to_contain_text("Action required")
-        submit(page, "Dismiss event", "was dismissed")
+        expect(page.locator("#problems")).to_contain_text("Action required")
+        apply(page, "dismiss_event", "was dismissed")
 
         assert "No action required." in client.get("").text
         assert registry.get_sample_value("journal_needs_operator", {"path": j.path}) == 0
@@ -174,7 +169,7 @@ def test_unfinished_repair_needs_an_operator_until_it_is_dismissed(page: Page, t
 def test_old_page_neither_dismisses_a_resolved_event_nor_runs_a_dismissed_one(tmp_path: Path) -> None:
     with journal.open(tmp_path, create=True) as j, mounted(j, allow_writes=True) as client:
         payouts = Payouts(j)
-        event = payouts.refuse("ann")
+        payouts.refuse("ann")
         payouts.closed.clear()
         (refused,) = j.effects(phase="failed")
         j.admin.resolve(refused.key, journal.NotPerformed("closed"), actor="bob", reason="reopened")
@@ -182,9 +177,8 @@ def test_old_page_neither_dismisses_a_resolved_event_nor_runs_a_dismissed_one(tm
         form = {"action": "dismiss", "position": refused.position, "reason": "paid by hand"}
         assert client.post("dismiss", params={"key": json.dumps(refused.key)}, data=form).status_code == 409
 
-        form |= {"event": event.position, "position": to_nanoseconds(status_of(j).parked[0].at)}
-        assert client.post("parked?name=payouts", data=form).status_code == 303
-        assert client.post("parked?name=payouts", data=form | {"action": "run-parked"}).status_code == 409
+        dismissal, retry = (remedy_request(client, "", command) for command in ("^journal dismiss", "^journal retry"))
+        assert [client.post(**form).status_code for form in (dismissal, retry)] == [303, 409]
         assert "Its event was dismissed" in client.get("effect", params={"key": json.dumps(refused.key)}).text
         assert payouts.recover() == []
 
@@ -196,16 +190,11 @@ def test_retry_does_not_revive_an_event_that_is_dismissed_just_before_its_commit
         payouts.closed.clear()
         admin = j.admin
         admin.resolve(event.effect_key("pay"), journal.NotPerformed("closed"), actor="bob", reason="reopened")
-        form = {
-            "action": "run-parked",
-            "event": event.position,
-            "position": to_nanoseconds(status_of(j).parked[0].at),
-            "reason": "x",
-        }
+        retry = remedy_request(client, "", "^journal retry")
         by = {"actor": "eve", "reason": "paid by hand"}
         races.before(cursor_actions, "commit", lambda: admin.dismiss_event("payouts", event.position, **by))
 
-        assert client.post("parked?name=payouts", data=form).status_code == 409
+        assert client.post(**retry).status_code == 409
         assert payouts.recover() == []
 
 
@@ -214,9 +203,8 @@ def test_event_that_cannot_be_decoded_is_parked(page: Page, tmp_path: Path) -> N
     receipts = Receipts(tmp_path)
     receipts.order(7, "ann")
     with receipts.running() as j, stuck_consumer(page, j):
-        page.get_by_label("Park the event").check()
-        submit(page, "Apply", "was parked")
-        page.locator("#parked").get_by_role("link", name="order-7").click()
+        apply(page, "park_event", "was parked")
+        page.locator("#problems").get_by_role("link", name="order-7").click()
         expect(page.locator(".payload")).to_have_text("7")
         wait_until_current(j)
         assert (recorded(j), receipts.done, j.admin.status().needs_operator) == (SHIPPED, [*SHIPPED], False)
@@ -228,10 +216,10 @@ def test_hung_effect_names_its_process_and_is_resolved_after_a_restart(page: Pag
     receipts.order("ann")
     with receipts.hanging() as pid, journal.open(tmp_path, create=True) as j, stuck_consumer(page, j):
         expect(page.locator("#process")).to_contain_text(f":{pid}")
-        expect(page.locator("#actions")).to_be_hidden()
+        expect(remedy(page, "park_event")).to_have_count(0)
     with receipts.running() as j, stuck_consumer(page, j):
         wait_until_stuck(j, "uncertain")
-        page.get_by_role("link", name="mail").click()
+        page.get_by_role("link", name="mail").first.click()
         expect(page.locator("#actions")).to_contain_text("the later effects of its event can run")
         page.get_by_label("It did not happen").check()
         submit(page, "Record outcome", "not performed")
@@ -266,11 +254,10 @@ def test_cursor_of_recover_offers_a_park_and_promises_no_retry(page: Page, tmp_p
         receipts.recover()
     with journal.open(tmp_path, create=True) as j, stuck_consumer(page, j):
         expect(page.locator("#process")).to_have_text("Any that calls recover()")
-        expect(page.get_by_label("Retry now")).to_have_count(0)
-        page.get_by_label("Park the event").check()
-        submit(page, "Apply", "was parked")
-        submit(page, "Run event", "The next call of recover() will try")
-        expect(page.locator("#parked .badge")).to_have_text("pending")
+        expect(remedy(page, "retry_consumer")).to_have_count(0)
+        apply(page, "park_event", "was parked")
+        apply(page, "retry_consumer", "will try again")
+        expect(page.locator("#problems")).to_contain_text("The retry of a parked event is queued")
     receipts.recover()
     assert receipts.done == [*SHIPPED]
 
@@ -282,15 +269,14 @@ def test_forms_refuse_another_origin_a_missing_reason_and_a_second_submission(tm
         wait_until_stuck(j, "failed")
     with journal.open(tmp_path, create=True) as j, mounted(j, allow_writes=True) as client:
 
-        def check(url: str, **fields: object) -> None:
-            form = fields | {"reason": "ticket 47"}
-            assert client.post(url, data=form, headers={"Origin": "https://evil.example"}).status_code == 403
-            assert client.post(url, data=fields).status_code == 400
-            assert [client.post(url, data=form).status_code for _ in range(2)] == [303, 409]
+        def check(url: httpx.URL | str, data: dict[str, object]) -> None:
+            assert client.post(url, data=data, headers={"Origin": "https://evil.example"}).status_code == 403
+            assert client.post(url, data=data | {"reason": ""}).status_code == 400
+            assert [client.post(url, data=data).status_code for _ in range(2)] == [303, 409]
 
-        check("consumer?name=receipts", action="park", position=1)
-        check("parked?name=receipts", action="run-parked", event=1, position=to_nanoseconds(status_of(j).parked[0].at))
-        check("cursor?name=receipts&to=2", action="move", position=1)
+        check(**remedy_request(client, "", "^journal park"))
+        check(**remedy_request(client, "", "^journal retry"))
+        check("cursor?name=receipts&to=2", {"action": "move", "position": 1, "reason": "ticket 47"})
 
         assert [each.action for each in status_of(j).actions] == ["park", "retry", "move"]
         assert "has a new key runs for every event" in client.get("cursor?name=receipts&to=0").text
@@ -331,8 +317,8 @@ def test_waiting_retries_name_the_failed_one(tmp_path: Path) -> None:
 
         text = client.get("consumer", params={"name": "payouts"}).text
 
-        assert text.count(f"Not attempted: it waits for the failed retry at position {ann.position}.") == 2
-        assert "unblocks the retries" in text
+        assert text.count(f"It is blocked by the failed retry at position {ann.position}.") == 2
+        assert "2 later events" in text
 
 
 @pytest.mark.needs("chromium")
@@ -350,9 +336,9 @@ def test_overview_reports_a_run_of_permanent_failures_and_an_old_park(page: Page
         clock.advance(7 * 86_400)
 
         page.goto(str(client.base_url))
-        expect(page.locator("#attention")).to_contain_text("The last ten effects of mail failed.")
-        expect(page.locator("#attention")).not_to_contain_text("No action required.")
-        page.locator(".notice", has_text="parked for a week").get_by_role("link").click()
+        expect(page.get_by_role("main")).to_contain_text("'mail' failed ten times in a row")
+        expect(page.get_by_role("main")).not_to_contain_text("No action required.")
+        page.locator(".stuck[data-reason=parked] h2").get_by_role("link").click()
         expect(page.locator("#history")).to_contain_text("ana: later")
 
 
@@ -387,14 +373,13 @@ def test_one_of_a_thousand_blocked_streams_is_resolved_and_another_is_resent(pag
         with tenants.running(retry=EAGER):
             tenants.wait_for(blocked=1_000, deferred=1_002)
             page.goto(str(client.base_url))
-            expect(page.locator("#attention")).to_contain_text("1,000 streams, 1,002 events")
+            expect(page.get_by_role("main")).to_contain_text("1,000 streams, 1,002 events")
 
             page.goto(f"{client.base_url}streams?prefix=an")
             page.get_by_role("link", name="ann").click()
             expect(page.locator(".waiting-events")).to_contain_text("1 event behind it")
             page.locator(".waiting-events").get_by_role("link", name="Actions").click()
-            page.get_by_label("Retry now").check()
-            submit(page, "Apply", "will try again")
+            apply(page, "retry_consumer", "will try again")
             wait_until(lambda: tenants.status().reason == "uncertain", is_expensive=True)
             tenants.check_flowing()
             del tenants.errors["ann"]
@@ -469,15 +454,16 @@ def test_forms_for_one_stream_leave_the_others_alone(tmp_path: Path) -> None:
                 response = client.get(path, params={"name": "hooks", "stream": HOSTILE, "action": "dismiss-stream"})
                 assert (response.status_code, "<img" in response.text) == (200, False)
 
-            assert post("consumer", None, "retry", tenants.at["bob-1"]) == 409
-            assert post("consumer", "bob", "retry", tenants.at["bob-1"]) == 303
+            retry = remedy_request(client, "consumer?name=hooks&stream=bob", "^journal retry")
+            assert client.post(**retry).status_code == 303
             tenants.wait_for(blocked=3)
             assert post("repair", HOSTILE, "dismiss-stream", j.head()) == 409
             assert post("repair", HOSTILE, "dismiss-stream", tenants.at["cyd-1"], force="on") == 409
             assert post("repair", HOSTILE, "dismiss-stream", j.head(), force="on") == 303
             tenants.wait_for(blocked=2)
             assert tenants.sent == ["bob-1"]
-            assert post("consumer", None, "retry-all", tenants.at["ann-1"]) == 303
+            for stream in ("ann", "cyd"):
+                client.post(**remedy_request(client, f"consumer?name=hooks&stream={stream}", "^journal retry"))
             tenants.catch_up()
     assert sorted(tenants.sent) == ["ann-1", "bob-1", "cyd-1"]
 
@@ -493,7 +479,7 @@ def test_overview_shows_a_hung_effect_that_has_no_consumer(tmp_path: Path) -> No
         j.effect("charge", run=hang)
         pages.append(client.get("").text)
 
-    assert ["is hung." in text for text in pages] == [True, False]
+    assert ["is hung" in text for text in pages] == [True, False]
 
 
 def test_forecast_names_a_failed_retry_only_for_its_own_stream(tmp_path: Path) -> None:

@@ -32,7 +32,7 @@ def test_declined_payment_is_on_the_overview_of_thirty_consumers(
         page.goto(str(client.base_url))
         expect(page.get_by_role("main")).not_to_contain_text("No action required.")
         expect(page.locator(".card", has_text="healthy-00").locator(".row").first).to_contain_text("payouts")
-        refusals = page.locator(".card", has_text="Permanent failures")
+        refusals = page.locator(".problem", has_text="Permanent failures")
         expect(refusals).to_be_in_viewport()
         expect(refusals).to_contain_text("AccountClosedError: ann")
         refusals.get_by_role("link", name="pay for").click()

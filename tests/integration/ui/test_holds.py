@@ -35,7 +35,7 @@ def form(j: Journal, action: str, **fields: str) -> dict[str, str]:
 
 def test_holds_are_listed_and_released(restored: Journal) -> None:
     with mounted(restored, allow_writes=True) as client:
-        assert "The restore is not finished: 3 holds" in client.get("").text
+        assert "Held after the restore (3)" in client.get("").text
         page = client.get("holds").text
         assert "Resubmit each missing" in page
         assert "mails" in page

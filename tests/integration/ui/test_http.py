@@ -13,12 +13,12 @@ import journal
 from journal import Journal, NotPerformed
 from journal.testing import ManualClock
 from journal.ui import create_app
-from tests.integration.ui.support import JARGON, LOST, LOST_KEY, PAGES, POISON, mounted, order
+from tests.integration.ui.support import JARGON, LOST, LOST_KEY, PAGES, POISON, mounted, order, remedy_request
 
 
 def form(orders: Journal, action: str, **fields: str) -> dict[str, Any]:
-    """Return a valid form for `POISON` or `LOST`."""
-    record = orders.admin.consumers()[0] if action == "park" else orders.store.history(LOST_KEY)[-1]
+    """Return a valid form for `LOST`."""
+    record = orders.store.history(LOST_KEY)[-1]
     return {"action": action, "reason": "ticket 12", "position": record.position, **fields}
 
 
@@ -27,10 +27,11 @@ def check_pages_and_actions(orders: Journal) -> None:
         for path, text in PAGES.items():
             page = client.get(path).raise_for_status().text
             assert text in page, path
-            assert JARGON.findall(page) == [], path
-        assert "ticket 12" in client.post(POISON, data=form(orders, "park"), follow_redirects=True).text
-        (parked,) = orders.admin.consumers()[0].parked
-        assert (parked.op_id, parked.actor) == ("poison", "ana")
+            assert JARGON.findall(re.sub('data-reason="[^"]*"', "", page)) == [], path
+        orders.admin.park_event("fulfil", orders.admin.consumers()[0].position or 0, actor="ben", reason="later")
+        client.post(**remedy_request(client, POISON, "^journal dismiss"), follow_redirects=True).raise_for_status()
+        last = orders.admin.consumers()[0].actions[-1]
+        assert (last.action, last.op_id, last.actor) == ("dismiss", "poison", "ana")
         for action, phase in (("uncertain", "uncertain"), ("not-performed", "failed"), ("accepted", "accepted")):
             data = form(orders, action, result="message-2")
             client.post(LOST, data=data, follow_redirects=True).raise_for_status()
@@ -98,17 +99,17 @@ def test_invalid_or_stale_request_changes_nothing(orders: Journal) -> None:
             assert client.get(path).status_code == 400, path
         for path in ("consumer?name=x", "pause?name=x", 'effect?key="x"', "x"):
             assert client.get(path).status_code == 404, path
-        for path, action in ((POISON, "park"), (LOST, "resend")):
-            for change, code in [
-                ({"position": "1"}, 409),
-                ({"position": ""}, 400),
-                ({"position": "null"}, 400),
-                ({"reason": " "}, 400),
-                ({"reason": "x" * 2**20}, 413),
-                ({"action": "x"}, 400),
-                ({"action": "accepted", "result": "unquoted", "result_type": "json"}, 400),
-            ]:
-                assert client.post(path, data=form(orders, action) | change).status_code == code
+        assert client.post("remedy", data={"remedy": "not offered", "reason": "x"}).status_code == 409
+        for change, code in [
+            ({"position": "1"}, 409),
+            ({"position": ""}, 400),
+            ({"position": "null"}, 400),
+            ({"reason": " "}, 400),
+            ({"reason": "x" * 2**20}, 413),
+            ({"action": "x"}, 400),
+            ({"action": "accepted", "result": "unquoted", "result_type": "json"}, 400),
+        ]:
+            assert client.post(LOST, data=form(orders, "resend") | change).status_code == code
     assert orders.head() == head
 
 
@@ -132,9 +133,9 @@ def test_foreign_origin_or_host_is_rejected(orders: Journal) -> None:
 def test_site_is_read_only_by_default(orders: Journal) -> None:
     head = orders.head()
     with mounted(orders) as client:
-        for path, action in ((POISON, "park"), (LOST, "resend")):
+        for path in (POISON, LOST):
             assert 'method="post"' not in client.get(path).raise_for_status().text
-            assert client.post(path, data=form(orders, action)).status_code == 403
+        assert client.post(LOST, data=form(orders, "resend")).status_code == 403
     assert orders.head() == head
 
 

@@ -136,7 +136,7 @@ def test_restore_is_reviewed_and_confirmed(invoices: Invoices, tmp_path: Path) -
     invoices.submit("a", "b")
     invoices.j.store.backup(tmp_path / "copy")
     with journal.open(tmp_path / "copy") as j, mounted(j, allow_writes=True) as client:
-        assert "Review and confirm the restore" in client.get("").text
+        assert "Review the restore" in client.get("").text
         form = Form(client, "restore")
         assert form.send(data=form.data | {"position": "an earlier restore"}).status_code == 409
         assert form.send(headers={"Origin": "https://evil.example"}).status_code == 403
@@ -151,8 +151,8 @@ def test_logged_successes_are_passed_with_a_form(tmp_path: Path) -> None:
     with journal.open(tmp_path / "copy") as j, mounted(j, allow_writes=True) as client:
         j.admin.confirm_restored(logs=[payouts.log], actor="ann", reason="restored")
         assert payouts.recover(j).stopped
-        for path in ("", "consumer?name=payouts"):
-            assert "Pass the logged successes" in client.get(path).text
+        assert "Pass the logged successes" in client.get("").text
+        assert "the old logs show as succeeded" in client.get("consumer?name=payouts").text
 
         form = Form(client, "restore")
         assert form.send(data=form.data | {"position": "an earlier restore"}).status_code == 409
@@ -168,7 +168,7 @@ def test_window_is_shown_and_found_results_are_accepted(tmp_path: Path) -> None:
         j.admin.confirm_restored(without_logs=True, actor="ann", reason="restored")
         for to in ("ann", "ben", "cat"):
             j.effect(("mail", to), run=lambda: "sent again", reconcile=partial(str, f"<b>{to}"))
-        assert "looked up before it runs" in client.get("").text
+        assert "looked up before they run" in client.get("").text
 
         first = j.admin.attention()[0].record.key
         one = Form(client, f"effect?key={json.dumps(first)}", action="as-found")

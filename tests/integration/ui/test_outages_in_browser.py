@@ -73,8 +73,7 @@ def test_overview_names_the_provider_and_counts_each_stream_once(
         page.goto(site)
 
         expect(page.locator("#headline")).to_contain_text(total)
-        expect(page.locator(".outage")).to_contain_text(total)
-        expect(page.locator("#attention")).not_to_contain_text("Blocked")
+        expect(page.locator(".problem:is([data-reason=outage], [data-reason=at-limit])")).to_contain_text(total)
 
 
 def test_uncertain_effects_that_fill_the_limit_block_the_rest_until_they_are_resolved(
@@ -88,7 +87,7 @@ def test_uncertain_effects_that_fill_the_limit_block_the_rest_until_they_are_res
         del airline.troubles["payments"]
         page.goto(site)
 
-        card = page.locator(".card", has_text="Stuck consumers")
+        card = page.locator("#problems")
         expect(card).to_contain_text("No retry can settle 4 uncertain effects, even once the provider is back.")
         expect(card).to_contain_text("block the rest until you resolve them")
         expect(card).not_to_contain_text("by itself")
@@ -109,14 +108,13 @@ def test_outage_of_four_minutes_has_no_advice_to_touch_single_effects(
         clock.advance(timedelta(minutes=4))
         page.goto(site)
 
-        expect(page.locator("#headline")).to_have_text(
-            "Action required: 1 stuck consumer. 'trips': 3 streams wait for provider 'payments', which keeps failing."
-        )
-        card = page.locator(".card", has_text="Stuck consumers")
-        expect(card).to_contain_text("There is nothing to do here about the outage.")
+        expect(page.locator("#headline")).to_contain_text("'payments', which keeps failing, so someone has to fix it")
+        card = page.locator("#problems")
+        expect(card).to_contain_text("the consumer will catch up by itself")
+        expect(card.locator("[data-remedy=park_event]")).to_have_count(0)
         expect(card).not_to_contain_text("fix the cause", ignore_case=True)
 
-        card.get_by_role("link", name="payments").click()
+        card.get_by_role("link", name="payments").first.click()
         expect(page.locator("#heading")).to_contain_text("You needn't do anything about this effect")
         expect(page.locator("#heading")).not_to_contain_text("resolve")
         expect(page.get_by_role("button", name="Record outcome")).to_be_hidden()
@@ -143,7 +141,7 @@ def test_consumer_that_was_stopped_before_its_work_is_to_be_started(page: Page, 
 
     for path in ("", "consumers", "consumer?name=trips", "pause?name=trips"):
         page.goto(site + path)
-        expect(page.locator("main")).to_contain_text(START_ADVICE)
+        expect(page.locator("main")).to_contain_text("No process runs")
         expect(page.locator("main .badge").first).to_have_text("stopped")
 
 
@@ -154,6 +152,6 @@ def test_consumer_that_was_killed_during_a_backoff_promises_no_next_try(page: Pa
     with journal.open(tmp_path / "journal") as j, mounted(j) as client:
         page.goto(f"{client.base_url}consumer?name=trips")
 
-        expect(page.locator("#heading")).to_contain_text(START_ADVICE)
+        expect(page.locator("#problems")).to_contain_text(START_ADVICE)
         expect(page.locator(".waiting-events")).to_contain_text("connection refused")
         expect(page.locator("main")).not_to_contain_text("next try")

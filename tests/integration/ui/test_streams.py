@@ -187,7 +187,7 @@ def test_invalid_query_is_rejected(orders: Journal) -> None:
             "stream",
             "stream?name=orders&after=x",
             "stream?name=orders&after=-1",
-            "streams?prefix=" + "x" * 600,
+            "streams?after=a&after_trail=[",
         ):
             assert client.get(path).status_code == 400, path
         assert client.get("stream?name=order").status_code == 404
@@ -306,7 +306,7 @@ def test_pages_advise_resolving_a_result_that_cannot_be_stored(j: Journal) -> No
 
 
 def test_paging_lists_each_parked_event_once(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal.ui.pages._PAGE_ROWS", 2)
+    monkeypatch.setattr("journal.ui.pages._PAGE_PROBLEMS", 2)
     j.recover("mailer", intents=lambda _: [])
     for name in "abcde":
         event = j.append("orders", 1, op_id=f"order-{name}")

@@ -20,13 +20,12 @@ def test_commands_on_the_pages_end_the_alarm(page: Page, new_journal_location: C
 
         page.goto(str(client.base_url))
         expect(page.get_by_role("main")).to_contain_text("1 pending, 6 failing, 1 held")
-        commands = [page.get_by_text("journal release-timers").inner_text()]
-        for index in range(len(HOSTILE_NAMES)):
-            page.goto(str(client.base_url))
-            page.locator(".card", has_text="Failing timers").get_by_role("link").nth(index).click()
+        commands = page.locator(".remedy code").all_inner_texts()
+        for name in HOSTILE_NAMES:
+            page.goto(str(client.base_url.join("stream").copy_add_param("name", name)))
             expect(page.get_by_role("main")).to_contain_text('"expired": "seat-7"')
             expect(page.get_by_role("main")).to_contain_text("the order is locked")
-            commands.append(page.get_by_text("journal cancel-timer").inner_text())
+            assert page.get_by_text("journal cancel-timer").inner_text() in commands
 
     for command in commands:
         _, *arguments = shlex.split(command.replace("$JOURNAL_URL", location))

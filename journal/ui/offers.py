@@ -1,0 +1,71 @@
+"""What an operator may do on the page of an effect, a group or a consumer, apart from the remedies of problems."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from journal._engine.log.cursors import EFFECT_KINDS, READ_MODEL_KINDS
+from journal._ops.reports.consequences import Consequence
+from journal._ops.reports.effect_states import UNHANDLED_STATES, state_of
+from journal._ops.reports.permanent_failures import REPLAY_WARNING, ConsumedEvent
+from journal.admin import CursorStatus, EffectDetail, Status
+
+
+class Choice(NamedTuple):
+    """An outcome that an operator can record."""
+
+    action: str
+    label: str
+    consequence: str
+
+
+def for_consumer(cursor: CursorStatus) -> dict[str, bool]:
+    """Return which of the commands that don't depend on a problem apply to a cursor."""
+    runs_effects = cursor.kind in EFFECT_KINDS
+    return {
+        "pause": runs_effects,
+        "repair": runs_effects,
+        "move": cursor.kind not in READ_MODEL_KINDS,
+        "delete": not cursor.is_running,
+    }
+
+
+def can_dismiss(effect: EffectDetail, event: ConsumedEvent | None) -> bool:
+    """Return whether an effect has failed permanently, and its event still waits for a decision."""
+    return state_of(effect) in UNHANDLED_STATES and event is not None and event.state not in ("dismissed", "gone")
+
+
+def effect_choices(
+    effect: EffectDetail, objections: Mapping[str, str], consequences: Mapping[str, Consequence]
+) -> Iterator[Choice]:
+    """Yield the outcomes for one effect. `objections` has the errors from a dry run of each."""
+    if "accepted" in objections:
+        return
+    accepted = consequences["accepted"].text
+    if effect.is_found_after_failure:
+        warning = "Accept only a success. If it is the failed attempt, the effect wrongly counts as done."
+        yield Choice("as-found", "Accept the found result", f"{accepted} {warning}")
+    elif effect.is_found:
+        warning = "If the result belongs to another effect, this one will never run."
+        yield Choice("as-found", "Accept the found result", f"{accepted} {warning}")
+    yield Choice("accepted", "It happened", f"Record its result. {accepted}")
+
+    # If both resolutions would send the effect, offer only one. A permanent failure needs the resend, because the
+    # saved cursor may be about to pass it.
+    state, plain = state_of(effect), consequences["not-performed"]
+    has_resend = "resend" not in objections and (state in (*UNHANDLED_STATES, "unwanted") or not plain.is_sent)
+    if has_resend:
+        warning = f" {REPLAY_WARNING}" if state in UNHANDLED_STATES else ""
+        yield Choice("resend", "It did not happen: resend", consequences["resend"].text + warning)
+    if "not-performed" not in objections and not (has_resend and plain.is_sent):
+        yield Choice("not-performed", f"It did not happen: {'resend' if plain.is_sent else 'record only'}", plain.text)
+    if "uncertain" not in objections:
+        consequence = f"Leave its outcome unknown, and end the alert. {consequences['uncertain'].text}"
+        yield Choice("uncertain", "It cannot be determined", consequence)
+
+
+def group_outcomes(status: Status, group: str) -> list[str]:
+    """Return the outcomes that the status offers for a whole group of uncertain effects."""
+    remedies = (remedy for problem in status.problems if problem.group == group for remedy in problem.remedies)
+    return [each.outcome for each in remedies if each.action == "resolve_group" and each.outcome]
