@@ -1,0 +1,6 @@
+"""Checks what an operator is told and offered, in each situation that a journal can be in.
+
+`table.py` lists the situations, with the steps that stage each one on a `Service`, and what is then true. The test
+compares the command line, the pages and `j.admin` with that truth, and runs every command and form that they offer.
+To cover a new kind of problem, add a row to the table.
+"""
