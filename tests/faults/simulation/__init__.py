@@ -7,5 +7,6 @@ no `idempotent`, `reconcile` or `on_uncertain`, and their provider doesn't dedup
 The checks don't use the library's decision tables. `audit.py` checks each effect's records and requests, `waiting.py`
 checks cursors and the in-doubt limits, and `shop/` checks timers, compensations, giving up, repeats and commands.
 `outages/` checks that healthy events don't wait for another provider's failures or slowness, and that naming a provider
-doesn't starve its healthy tenants. The planted bugs in each `bugs.py` show that these checks can fail.
+doesn't starve its healthy tenants. `batches/` checks `recover` with `keep_going` against the providers' books.
+The planted bugs in each `bugs.py` show that these checks can fail.
 """

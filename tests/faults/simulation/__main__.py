@@ -3,6 +3,7 @@
 import argparse
 from collections import Counter
 
+from tests.faults.simulation.batches.workload import BatchSimulation
 from tests.faults.simulation.commands import CommandSimulation
 from tests.faults.simulation.consumers import ConsumerSimulation
 from tests.faults.simulation.effects import EffectSimulation
@@ -13,7 +14,8 @@ from tests.faults.simulation.simulation import Simulation
 WORKLOADS: dict[str, list[type[Simulation]]] = {
     "effects": [EffectSimulation],
     "commands": [CommandSimulation],
-    "consumers": [ConsumerSimulation, ShopSimulation, OutageSimulation],
+    "consumers": [ConsumerSimulation, ShopSimulation, OutageSimulation, BatchSimulation],
+    "batches": [BatchSimulation],
 }
 """Each seed runs every part of its workload."""
 

@@ -6,6 +6,8 @@ from typing import Final
 import pytest
 
 from journal._engine.effects import ledger
+from tests.faults.simulation.batches.bugs import BATCH_BUGS
+from tests.faults.simulation.batches.workload import BatchSimulation
 from tests.faults.simulation.bugs import COMMAND_BUGS, CONSUMER_BUGS, EFFECT_BUGS, Bug
 from tests.faults.simulation.commands import CommandSimulation
 from tests.faults.simulation.consumers import ConsumerSimulation
@@ -23,9 +25,10 @@ WORKLOADS: Final = {
     ConsumerSimulation: CONSUMER_BUGS,
     ShopSimulation: SHOP_BUGS,
     OutageSimulation: OUTAGE_BUGS,
+    BatchSimulation: BATCH_BUGS,
 }
 SEEDS: Final = {EffectSimulation: 200, CommandSimulation: 60}
-CONSUMER_SEEDS_MIN: Final = {ConsumerSimulation: 30, ShopSimulation: 20, OutageSimulation: 40}
+CONSUMER_SEEDS_MIN: Final = {ConsumerSimulation: 30, ShopSimulation: 20, OutageSimulation: 40, BatchSimulation: 12}
 CONSUMER_SEEDS_MAX: Final = 300
 BUG_SEEDS_MAX: Final = 2_000
 BLOCKS: Final = 4
