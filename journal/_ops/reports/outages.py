@@ -18,10 +18,10 @@ from journal._engine.consumers.progress.failures import NEEDS_OUTCOME
 from journal._engine.effects import ledger
 from journal._engine.log.cursors import read_row
 from journal._engine.log.metadata import stored_at
-from journal._ops import checks
 from journal._ops.reports.cursor_advice import join_paragraphs
 from journal._ops.reports.cursor_facts import STUCK_SECONDS, CursorFacts
 from journal._ops.reports.failed_events import FailedEvent
+from journal._ops.reports.remedies import RETRIED_REASONS, to_retry
 from journal.errors import StoredKey
 from journal.values.admin import CursorStatus, Outage
 from journal.values.problems import Problem, Remedy
@@ -29,8 +29,6 @@ from journal.values.problems import Problem, Remedy
 _LISTED_MAX: Final = 10
 _FAILURES_MIN: Final = 2
 """In a partial outage, each success closes the circuit, so the failed tries have to show it. One alone doesn't."""
-RETRIED_REASONS: Final = ("failed", "unresolved")
-"""The stops that end by themselves once the provider is back."""
 
 _WAIT_ADVICE: Final = "Once the provider is back, the consumer will catch up by itself."
 _LONG_OUTAGE_ADVICE: Final = f"The outage has gone on for a while, so someone has to fix the provider. {_WAIT_ADVICE}"
@@ -150,11 +148,9 @@ class Outages:
         )
 
     def _offer_retry(self, outage: Outage) -> Iterator[Remedy]:
-        facts = self._facts
-        can_retry = outage.provider in self.widespread and facts.has_retry_loop and facts.pause is None
-        if can_retry and checks.has_delay(facts.store, facts.name, facts.row):
+        if outage.provider in self.widespread and self._facts.has_retry_loop:
             purpose = "If the provider is back, and you don't want to wait for the backoffs"
-            yield Remedy("retry_consumer", purpose, {"name": facts.name}, "the provider is back")
+            yield from to_retry(self._facts, None, purpose, "the provider is back")
 
     def _of_circuit(self, circuit: CircuitRow) -> Outage:
         failed = circuit.failed or len(self._by_provider[circuit.provider])  # An earlier release hasn't saved it.
@@ -246,8 +242,5 @@ def outage_of_effect(reader: storage.Reader, cursors: list[CursorStatus], key: S
     failed = deferred.read_failure(reader, entry.consumer, row, entry.event_position) if row else None
     if failed is None or failed.failure.key != entry.key or not _is_retried(failed) or ledger.has_succeeded(entry):
         return None
-    return _outage_at(troubled[entry.consumer], failed.provider)
-
-
-def _outage_at(status: CursorStatus, provider: str | None) -> Outage | None:
-    return next((outage for outage in status.outages if outage.provider == provider and not outage.is_slow), None)
+    outages = troubled[entry.consumer].outages
+    return next((outage for outage in outages if outage.provider == failed.provider and not outage.is_slow), None)

@@ -17,21 +17,27 @@ from journal._ops.reports.causes import was_resent
 from journal._ops.reports.cursor_facts import CursorFacts
 from journal._ops.reports.failed_events import FailedEvent
 from journal._ops.reports.holds import RELEASE_WARNING
-from journal._ops.reports.outages import RETRIED_REASONS, Outages
 from journal._ops.restore.lost_work import Holder
 from journal._ops.restore.release import require_confirmation
-from journal.errors import JournalError
+from journal.errors import JournalError, StoredKey
 from journal.values.admin import CursorAction
 from journal.values.problems import Problem, Remedy
 
+RETRIED_REASONS: Final = ("failed", "unresolved")
+"""The stops that end by themselves once the provider is back."""
 _FIXABLE_REASONS: Final = ("failed", "error", "conflict", "changed", "dismissed", "orphaned", "skipped")
 """The stops that end once their cause is fixed."""
 CHECKED: Final = "checked the provider"
 """The suggested reason for a resolution."""
 
 
-def for_failure(facts: CursorFacts, failed: FailedEvent, outages: Outages, holders: list[Holder]) -> Iterator[Remedy]:
-    """Yield the remedies for a failed event, which waits for the release of `holders`."""
+def for_failure(
+    facts: CursorFacts, failed: FailedEvent, widespread: set[str | None], holders: list[Holder]
+) -> Iterator[Remedy]:
+    """Yield the remedies for a failed event, which waits for the release of `holders`.
+
+    `widespread` has the providers that fail for several streams.
+    """
     if holders and can_release(facts.store):
         for name, subject in holders:
             purpose = f"If you can't wait for what {subject} {name!r} has lost, release it now. {RELEASE_WARNING}"
@@ -40,7 +46,7 @@ def for_failure(facts: CursorFacts, failed: FailedEvent, outages: Outages, holde
     # The outage has one retry for all of its events. Parking one of them would only bring the next into the report.
     # An operator who kept following that advice would drop the work of one customer after another, including their
     # undos, although all of it would have run by itself.
-    is_in_outage = facts.selection.stream is None and failed.problem.provider in outages.widespread
+    is_in_outage = facts.selection.stream is None and failed.problem.provider in widespread
     if not (is_in_outage and failed.problem.reason in RETRIED_REASONS):
         yield from _to_hurry(facts, failed)
     if not is_in_outage:
@@ -71,7 +77,7 @@ def _for_effect(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:
             yield to_resolve(state, "accepted", "If it has happened, even by hand")
             yield from _to_revive(facts, state)
         case _:
-            yield to_show(problem)
+            yield to_show(problem.key)
 
 
 def for_attempt(reader: Reader, state: ledger.State) -> Iterator[Remedy]:
@@ -107,9 +113,9 @@ def _to_revive(facts: CursorFacts, state: ledger.State) -> Iterator[Remedy]:
         yield Remedy("retry_consumer", purpose, {"name": name, "position": position}, "still needed")
 
 
-def to_show(problem: Problem) -> Remedy:
-    """Offer to look at a problem's effect."""
-    return Remedy("describe_effect", "To see the effect's history", {"key": problem.key})
+def to_show(key: StoredKey | None) -> Remedy:
+    """Offer to look at an effect."""
+    return Remedy("describe_effect", "To see the effect's history", {"key": key})
 
 
 def _to_hurry(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:

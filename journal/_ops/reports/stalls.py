@@ -115,7 +115,7 @@ def _crashing_effect(facts: CursorFacts) -> Iterator[Problem]:
         attempts=crash.attempts,
         may_have_happened=True,
     )
-    offers = (remedies.to_show(problem), *remedies.to_park(facts, problem))
+    offers = (remedies.to_show(problem.key), *remedies.to_park(facts, problem))
     yield replace(problem, summary="An effect keeps ending the consumer's process", remedies=offers)
 
 
@@ -134,7 +134,7 @@ def _hung_effect(facts: CursorFacts) -> Iterator[Problem]:
     hung = [each for each in _running_effects(facts) if is_hung(each, facts.now)]
     if entry := min(hung, key=attrgetter("event_position"), default=None):
         caller = facts.store.owner_status(entry.owner)
-        problem = _stall(
+        yield _stall(
             facts,
             "hung",
             facts.read_event(entry.event_position),
@@ -142,8 +142,8 @@ def _hung_effect(facts: CursorFacts) -> Iterator[Problem]:
             key=decode_key(entry.key),
             since=to_datetime(entry.at),
             worker=caller.process if caller else None,
+            remedies=(remedies.to_show(decode_key(entry.key)),),
         )
-        yield replace(problem, remedies=(remedies.to_show(problem),))
 
 
 def _silence(facts: CursorFacts, due: Committed | None, due_at: int) -> Iterator[Problem]:

@@ -10,7 +10,7 @@ from journal._engine.effects import ledger
 from journal._ops.reports import details, labels
 from journal._ops.reports.effect_states import ADVICE, CONTINUED_ADVICE, state_of
 from journal._ops.reports.journal_problems.survey import Survey, omitted, unlisted
-from journal._ops.reports.remedies import CHECKED, for_attempt, to_retire
+from journal._ops.reports.remedies import CHECKED, for_attempt, to_retire, to_show
 from journal.values.admin import Duplicate, EffectDetail, RunningEffect
 from journal.values.problems import Problem, Remedy
 
@@ -43,8 +43,7 @@ def collect(survey: Survey) -> Iterator[Problem]:
     continued = [state for state in states if ledger.is_continued(state.record)]
     yield from _describe_uncertain(survey, urgent, is_continued=False)
     yield from _describe_uncertain(survey, continued, is_continued=True)
-    for running in survey.facts.hung_effects:
-        yield _describe_hung(survey, running)
+    yield from map(_describe_hung, survey.facts.hung_effects)
     if count := survey.facts.duplicates:
         listed = details.duplicates(survey.store)[: survey.depth.listed]
         yield from map(_describe_duplicate, listed)
@@ -123,10 +122,8 @@ def _resolve_group(first: EffectDetail, through: int, *, is_continued: bool) -> 
         yield Remedy("resolve_group", purpose, group, "not worth checking", "uncertain")
 
 
-def _describe_hung(survey: Survey, running: RunningEffect) -> Problem:
+def _describe_hung(running: RunningEffect) -> Problem:
     # `resolve` refuses an effect that is still running, so only the next status can offer that.
-    effect = details.effect(survey.store, running.key, survey.now, survey.indexes)
-    history = Remedy("describe_effect", "To see the effect's history", {"key": running.key})
     return Problem(
         "hung-effect",
         "An effect is hung",
@@ -136,7 +133,7 @@ def _describe_hung(survey: Survey, running: RunningEffect) -> Problem:
         may_have_happened=True,
         worker=running.worker,
         advice=_HUNG_ADVICE,
-        remedies=(to_retire(effect.silent_owner), history) if effect and effect.silent_owner else (history,),
+        remedies=(to_show(running.key),),
     )
 
 
