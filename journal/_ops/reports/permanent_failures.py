@@ -12,7 +12,7 @@ from typing import Final, Literal, NamedTuple
 import msgspec
 
 from journal._base import storage
-from journal._base.codec.keys import decode_key, encode_key
+from journal._base.codec.keys import encode_key
 from journal._base.format.records import FAILED, ActionRow, StoredEffectEvent
 from journal._engine.consumers.progress import deferred
 from journal._engine.consumers.repairs import cursor_actions, resolutions
@@ -67,21 +67,10 @@ class Failures(NamedTuple):
     of_consumers: list[ledger.State]
     in_doubt: list[ledger.State]
 
-    def by_consumer(self) -> dict[str, list[EffectEvent]]:
-        """Return each consumer's failures, without those in doubt."""
-        found = defaultdict(list)
-        for state in self.of_consumers:
-            found[state.record.consumer].append(ledger.event_of(state))
-        return dict(found)
-
     def all_of(self, consumer: str) -> list[EffectEvent]:
         """Return one consumer's failures, including those in doubt."""
         own = [state for state in self.of_consumers + self.in_doubt if state.record.consumer == consumer]
         return [ledger.event_of(state) for state in sorted(own, key=attrgetter("position"), reverse=True)]
-
-    def keys_in_doubt(self) -> list[Key]:
-        """Return the keys of the failures in doubt."""
-        return [decode_key(state.record.key) for state in self.in_doubt]
 
 
 def find_failures(reader: storage.Reader, indexes: cursor_actions.Indexes, failed_max: int | None = None) -> Failures:

@@ -32,6 +32,12 @@ def summarize(store: Store, now: int, limit: int = _LISTED_MAX) -> TimerStatus:
     )
 
 
+def describe_counts(summary: TimerStatus) -> str:
+    """Return how many streams have timers in each state, or an empty string if there are none."""
+    counts = {"pending": summary.pending, "failing": summary.failing, "held": summary.held}
+    return ", ".join(f"{count:,} {state}" for state, count in counts.items() if count)
+
+
 def blocking_timers(reader: Reader, limit: int = _LISTED_MAX) -> list[TimerRow]:
     """Return some of the timers that block their streams, because they are failing or held."""
     return _first_in_queue(reader, FAILING_TIMERS, limit) + _first_in_queue(reader, HELD_TIMERS, limit)

@@ -36,14 +36,14 @@ def collect(survey: Survey) -> Iterator[Problem]:
         yield Problem(
             "outbox-waiting",
             f"Waiting outbox entries ({count:,})",
-            is_outbox_overdue(facts),
+            _is_outbox_overdue(facts),
             count,
             since=facts.at - timedelta(seconds=facts.outbox_seconds) if facts.outbox_seconds else None,
             advice="\n".join(_advise_on_outbox(facts)),
         )
 
 
-def is_outbox_overdue(status: Status) -> bool:
+def _is_outbox_overdue(status: Status) -> bool:
     """Return whether enqueued events have waited too long for a process. They may wait for a nightly `recover`."""
     # An enqueued event isn't in the log yet, so the consumer that should append it doesn't seem to have any work.
     needs_process = status.unchecked > 0 or any(lacks_process(cursor) for cursor in status.cursors)
@@ -58,7 +58,7 @@ def _advise_on_outbox(facts: Status) -> Iterator[str]:
             "If you have removed a check, call drain(replace_checks=True) there once. "
             "If no release will know a type, discard its entries with `journal store outbox discard`."
         )
-    elif is_outbox_overdue(facts):
+    elif _is_outbox_overdue(facts):
         yield "A consumer isn't running. Start it, or delete its cursor if it is no longer needed."
     if facts.outbox > facts.unchecked:
         yield "Waiting entries are appended by a running consumer, or by the next recover() or drain()."
