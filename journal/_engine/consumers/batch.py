@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable
-from typing import Final
 
 from msgspec.structs import replace
 
@@ -20,8 +19,6 @@ from journal._engine.log.hooks import Hooks
 from journal.errors import JournalClosedError
 from journal.values import Committed
 from recovery.source import WalkOptions
-
-_CHECK_OPEN: Final = Read(lambda _: None)
 
 
 class Batch:
@@ -58,7 +55,7 @@ class Batch:
             self.policy.ending = "in_flight"
             return
         self.policy.note_sleep(STANDBY_SECONDS)
-        yield from sleep(STANDBY_SECONDS, _CHECK_OPEN)
+        yield from sleep(STANDBY_SECONDS, Read(lambda _: None))
 
     def _lead(self, shared: SharedCursor) -> Steps[None]:
         """Claim the cursor and walk, unless another call or a consumer has it."""

@@ -24,6 +24,7 @@ from journal._engine.consumers.repairs import cursor_actions
 from journal._engine.effects import ledger
 from journal.errors import CorruptRecordError
 from recovery import Stop
+from recovery.intents import Outcome
 from recovery.scheduling.bulkhead import DOUBTS_PER_WORKER
 
 _PROBES_MAX: Final = 3
@@ -47,7 +48,7 @@ class BatchPolicy(Policy):
 
     def __init__(self, ctx: Context, name: str, max_sleep: float, deadline: float) -> None:
         super().__init__(ctx, RETRY_DEFAULT)
-        self.counts: Counter[str] = Counter()
+        self.counts: Counter[Outcome] = Counter()
         self.ending: Literal["idle", "paused", "timeout", "in_flight"] | None = None
         self._name = name
         self._max_sleep = max_sleep
@@ -129,7 +130,7 @@ class BatchPolicy(Policy):
         other, position = state.record.consumer, state.record.event_position
         return not other or not cursor_actions.is_dismissed(reader, other, position, self._ctx.action_indexes)
 
-    def note_counts(self, counts: Mapping[str, int]) -> None:
+    def note_counts(self, counts: Mapping[Outcome, int]) -> None:
         self.counts.update(counts)
         self._needs_search = True  # The turn may have appended events.
 

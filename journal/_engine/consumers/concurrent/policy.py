@@ -11,6 +11,7 @@ from journal._engine.consumers.events.effect_calls import ConsumerWork
 from journal._engine.consumers.loop import RETRY_DEFAULT
 from journal._engine.consumers.progress import failures
 from recovery import Stop
+from recovery.intents import Outcome
 from recovery.retry import Retry
 
 
@@ -63,7 +64,7 @@ class Policy:
         yield from ()
         return None
 
-    def note_counts(self, counts: Mapping[str, int]) -> None:
+    def note_counts(self, counts: Mapping[Outcome, int]) -> None:
         """Note the outcomes since the last call. The coordinator calls this after each turn, or at the next save."""
 
     def may_sleep(self, until: float, *, is_paused: bool) -> bool:
