@@ -282,13 +282,15 @@ def test_event_that_is_not_ready_is_left_for_the_next_run(script: Script) -> Non
 
 
 def test_rejection_is_listed_by_every_run_until_it_is_dismissed(script: Script) -> None:
-    position, _ = script.add(1, 2)
+    script.add(1, 2)
     script.fail([1], REJECTED)
 
     assert script.check() == script.check() == [("1", "failed-permanently", True)]
     assert script.run().stopped is None
 
-    script.admin.dismiss_event("payouts", position, **BY)
+    (problem,) = script.admin.status().problems
+    (dismissal,) = (each for each in problem.remedies if each.action == "dismiss_event")
+    script.admin.dismiss_event(**dismissal.arguments, **BY)
     assert script.check() == []
     assert script.attempts[1] == 1
 

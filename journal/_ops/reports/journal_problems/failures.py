@@ -77,6 +77,11 @@ def _describe_permanent(survey: Survey) -> Iterator[Problem]:
         effects = [details.effect_detail(survey.store, state, survey.indexes) for state in states[:limit]]
         advice = [ADVICE[each] for each in sorted(set(map(state_of, effects)))]
         purpose = "To see an effect's history, and how to resend it"
+        remedies = [Remedy("describe_effect", purpose, {"key": effect.record.key}) for effect in effects]
+        if name in survey.scripts:  # The alarm lasts until each failure is corrected, resent or dismissed.
+            purpose = "If an effect shouldn't be tried again, dismiss its event"
+            events = ({"name": name, "position": state.record.event_position} for state in states[:limit])
+            remedies += (Remedy("dismiss_event", purpose, event, "not needed") for event in events)
         yield Problem(
             "permanent-failure",
             f"Permanent failures ({'at least ' if is_cut else ''}{len(states):,}, not retried)",
@@ -88,7 +93,7 @@ def _describe_permanent(survey: Survey) -> Iterator[Problem]:
             key=effects[0].record.key,
             rows=tuple(_row_of(survey, effect) for effect in effects),
             advice="\n".join([*omitted(len(states) - len(effects)), *advice]),
-            remedies=tuple(Remedy("describe_effect", purpose, {"key": effect.record.key}) for effect in effects),
+            remedies=tuple(remedies),
         )
 
 
