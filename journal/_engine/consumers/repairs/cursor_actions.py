@@ -42,11 +42,17 @@ _LOGGED: Final = ("action", "actor", "position", "previous", "stream", "op_id")
 
 
 class Listing(msgspec.Struct, frozen=True):
-    """What a status lists for one revision of a cursor: the newest actions, and the last one of each parked event."""
+    """The last action of each parked event, for one revision of a cursor."""
+
+    revision: int
+    parked: list[ActionRow]
+
+
+class History(msgspec.Struct, frozen=True):
+    """The newest actions, for one revision of a cursor."""
 
     revision: int
     actions: tuple[CursorAction, ...]
-    parked: list[ActionRow]
 
 
 class ActionIndex(msgspec.Struct, frozen=True):
@@ -60,7 +66,8 @@ class ActionIndex(msgspec.Struct, frozen=True):
         queued: Those whose retry is queued.
         failed: Those whose retry has failed. A round removes the ones that don't block other retries.
         pause: The action that has paused the cursor, unless it was resumed since.
-        listing: What a status has listed, if one was read since the last action.
+        listing: The parked events, if a report has read them since the last action.
+        history: The newest actions, if a status has read them since the last one.
     """
 
     count: int = 0
@@ -72,6 +79,7 @@ class ActionIndex(msgspec.Struct, frozen=True):
     failed: frozenset[int] = frozenset()
     pause: ActionRow | None = None
     listing: Listing | None = None
+    history: History | None = None
 
 
 Indexes = dict[str, ActionIndex]
