@@ -1,10 +1,12 @@
 import threading
 from collections import Counter
+from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any
 
 import pytest
 
+from journal._backends.lmdb.store import LmdbStore
 from journal._engine.runtime.paths import import_postgres
 from journal._engine.runtime.watcher import Watcher
 from tests.support.timed_work import NEVER_SECONDS
@@ -41,4 +43,27 @@ def counts(monkeypatch: pytest.MonkeyPatch, no_timed_work: None) -> Counter[str]
     monkeypatch.setattr(Watcher, "_poll", poll_uncounted)
     monkeypatch.setattr(import_postgres("owners"), "HEARTBEAT_SECONDS", NEVER_SECONDS)
     monkeypatch.setattr("journal._engine.runtime.watcher._TURN_SECONDS", NEVER_SECONDS)
+    return counted
+
+
+@pytest.fixture
+def lmdb_reads(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
+    """Count the "reads" of all LMDB stores, and the "rows" that they return."""
+    counted: Counter[str] = Counter()
+
+    def count(method: str, size: Callable[[Any], int]) -> None:
+        read = getattr(LmdbStore, method)
+
+        def read_and_count(*arguments: Any, **options: Any) -> Any:
+            result = read(*arguments, **options)
+            counted.update(reads=1, rows=size(result))
+            return result
+
+        monkeypatch.setattr(LmdbStore, method, read_and_count)
+
+    for method in ("get", "scan", "scan_back", "read_log", "read_records"):
+        count(method, len)
+    count("locate", lambda ranges: len(ranges) + sum(map(len, ranges)))
+    count("read_operations", lambda page: len(page.operations))
+    count("count", int)
     return counted

@@ -4,13 +4,11 @@ import math
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 from prometheus_client import CollectorRegistry
 
 import journal
-from journal._backends.lmdb.store import LmdbStore
 from journal.contrib.prometheus import JournalCollector
 from tests.integration.ui.support import mounted
 from tests.support.cli import run
@@ -22,32 +20,15 @@ Measure = Callable[[Path], dict[str, int]]
 
 
 @pytest.fixture
-def measure(monkeypatch: pytest.MonkeyPatch) -> Measure:
+def measure(monkeypatch: pytest.MonkeyPatch, lmdb_reads: Counter[str]) -> Measure:
     """Return a function that counts the reads and the rows of each report."""
     # The collector caches its counts if they were slow to read, which depends on the machine.
     monkeypatch.setattr("journal.contrib.prometheus._UNCACHED_SECONDS_MAX", math.inf)
-    work: Counter[str] = Counter()
-
-    def count(method: str, size: Callable[[Any], int]) -> None:
-        read = getattr(LmdbStore, method)
-
-        def counted(*arguments: Any, **options: Any) -> Any:
-            result = read(*arguments, **options)
-            work["all"] += 1 + size(result)
-            return result
-
-        monkeypatch.setattr(LmdbStore, method, counted)
-
-    for method in ("get", "scan", "scan_back", "read_log", "read_records"):
-        count(method, len)
-    count("locate", lambda ranges: len(ranges) + sum(map(len, ranges)))
-    count("read_operations", lambda page: len(page.operations))
-    count("count", int)
 
     def work_of(report: Callable[[], object]) -> int:
-        work.clear()
+        lmdb_reads.clear()
         assert report()
-        return work["all"]
+        return lmdb_reads.total()
 
     def measure(location: Path) -> dict[str, int]:
         found = {"command": work_of(lambda: run("status", location).exit_code in (0, 1))}
