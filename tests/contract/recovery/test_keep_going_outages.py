@@ -197,6 +197,30 @@ def test_each_further_run_in_an_outage_only_makes_three_probes(nights: Nights) -
     nights.play(50, story)
 
 
+def test_healthy_rows_do_not_let_one_run_pass_every_mail_of_a_dead_gateway(nights: Nights) -> None:
+    nights.options["on_uncertain"] = "continue"
+    nights.fail(range(0, 120, 2), TIMES_OUT)
+
+    async def story() -> None:
+        await nights.run()
+        assert 16 <= nights.attempts.total() - len(nights.paid) <= 48
+
+    nights.play(120, story)
+
+
+def test_deferred_row_keeps_its_count_if_it_has_to_queue_for_its_provider(nights: Nights) -> None:
+    nights.options |= {"provider": "bank", "idempotent": "forever"}
+    nights.fail([1, 2], TIMES_OUT)  # These are newer, so they open the circuit first on each later night.
+    nights.fail([0], DEFERRED)
+
+    async def story() -> None:
+        for _ in range(10):
+            settled = await nights.run()
+        assert (states(settled)[0], nights.attempts[0]) == (("0", "failed", True), 10)
+
+    nights.play(3, story)
+
+
 @any_provider
 def test_outage_of_effects_that_can_always_be_repeated_ends_the_call(nights: Nights, provider: str | None) -> None:
     nights.options |= {"provider": provider, "idempotent": "forever"}
