@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections import defaultdict
 from collections.abc import Hashable, Iterator
 from itertools import islice
@@ -9,14 +10,18 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from journal._base.codec.keys import decode_key
+from journal import errors
+from journal._base import storage
+from journal._base.codec.keys import decode_key, encode_key
 from journal._base.format import records
+from journal._base.format.tables import CURSORS
 from journal._base.support.redaction import split_error
 from journal._base.support.times import to_due_datetime
 from journal._engine.consumers.progress import delays
+from journal._engine.consumers.progress.ownership import live_owner
 from journal._engine.effects import ledger
 from journal._engine.log import cursors
-from journal._ops.reports.cursor_facts import STUCK_SECONDS, WAITING_NANOSECONDS_MAX, CursorFacts
+from journal._ops.reports.cursor_facts import STUCK_SECONDS, WAITING_NANOSECONDS_MAX, CursorFacts, Survey
 from journal._ops.reports.failure_causes import with_cause
 from journal._ops.reports.waiting import LISTED_MAX
 from journal.values import Committed
@@ -47,6 +52,17 @@ class FailedEvent(NamedTuple):
 def read_failed_events(facts: CursorFacts) -> list[FailedEvent]:
     """Return the failure that stops the whole cursor, if there is one, and then the selected ones that don't."""
     return [*_own_failure(facts), *_waiting_failures(facts)]
+
+
+def stopping_effects(survey: Survey) -> Iterator[tuple[bytes, str]]:
+    """Yield the key of each effect at which a selected event of any cursor has failed, with the reason."""
+    for stored in storage.scan_all(survey.store, CURSORS):
+        # The cursor's status reports these errors.
+        with contextlib.suppress(errors.CorruptRecordError, errors.CompactedCursorError, errors.InvalidCursorError):
+            name, row = stored.key[1:].decode(errors="replace"), storage.decode_row(stored, records.CursorRow)
+            facts = CursorFacts(survey, name, row, live_owner(survey.store, row.owner))
+            problems = (failed.problem for failed in read_failed_events(facts))
+            yield from ((encode_key(each.key), each.reason) for each in problems if each.key is not None)
 
 
 def _describe(

@@ -226,7 +226,7 @@ def test_effect_that_is_continued_during_a_status_needs_no_operator(airline: Air
 
     with airline.consumer():
         airline.wait_for_failure("ann")
-        races.before(details, "cursor_statuses", retry)
+        races.before(details, "stopping_effects", retry)
 
         assert not airline.j.admin.status().needs_operator
 
