@@ -18,7 +18,6 @@ _MISSING: Final = "missing from left"
 _DISAGREES: Final = "status disagrees"
 _SMALL: Final[dict[str, Any]] = {"rows": 4}
 _CORRECTIONS: Final[dict[str, Any]] = {"correct": 6, "request-fails": 0.3, "gives-up": False, "rows": 4}
-_IN_DOUBT: Final = _CORRECTIONS | {"kinds": ["continued"], "troubles": 0, "request-fails": 0.6}
 
 
 def _ignoring(obstacle: str, violation: str, settings: dict[str, Any]) -> Bug:
@@ -45,7 +44,8 @@ def _keep_first_result(real: Any, ctx: Any, *arguments: Any) -> Any:
 
 BATCH_BUGS: Final = {
     "script repeats a bare intent": REPEATS_BARE_INTENTS._replace(violation=_TWICE, settings={"kinds": ["bare"]}),
-    "request in doubt is corrected": _ignoring(corrections._MAY_HAVE_HAPPENED, _TWICE, _IN_DOUBT),
+    # The correction is either sent too, or takes over the outcome of the old request and looks finished.
+    "request in doubt is corrected": _ignoring(corrections._MAY_HAVE_HAPPENED, f"{_TWICE}|{_MISSING}", _CORRECTIONS),
     "handled failure is corrected": _ignoring(
         corrections._WAS_HANDLED, "done and compensated", _CORRECTIONS | {"handlers": 0.5}
     ),
