@@ -46,7 +46,7 @@ class Selection(msgspec.Struct, frozen=True):
         return self.stream in (None, stream)
 
 
-class Survey(msgspec.Struct, frozen=True):
+class CursorSurvey(msgspec.Struct, frozen=True):
     """What the cursors of one status share. `unsettled` is a result of `unsettled_effects`."""
 
     store: storage.Store
@@ -68,7 +68,9 @@ class CursorFacts:
         unread: The first event that the consumer has not read.
     """
 
-    def __init__(self, survey: Survey, name: str, row: records.CursorRow, owner: storage.OwnerStatus | None) -> None:
+    def __init__(
+        self, survey: CursorSurvey, name: str, row: records.CursorRow, owner: storage.OwnerStatus | None
+    ) -> None:
         self.survey, self.name, self.row = survey, name, row
         self.store, self.now, self.selection = survey.store, survey.now, survey.selection
         self.effects = [state.record for state in survey.unsettled]

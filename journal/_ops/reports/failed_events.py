@@ -21,7 +21,7 @@ from journal._engine.consumers.progress import delays
 from journal._engine.consumers.progress.ownership import live_owner
 from journal._engine.effects import ledger
 from journal._engine.log import cursors
-from journal._ops.reports.cursor_facts import STUCK_SECONDS, WAITING_NANOSECONDS_MAX, CursorFacts, Survey
+from journal._ops.reports.cursor_facts import STUCK_SECONDS, WAITING_NANOSECONDS_MAX, CursorFacts, CursorSurvey
 from journal._ops.reports.failure_causes import with_cause
 from journal._ops.reports.waiting import LISTED_MAX
 from journal.values import Committed
@@ -54,7 +54,7 @@ def read_failed_events(facts: CursorFacts) -> list[FailedEvent]:
     return [*_own_failure(facts), *_waiting_failures(facts)]
 
 
-def stopping_effects(survey: Survey) -> Iterator[tuple[bytes, str]]:
+def stopping_effects(survey: CursorSurvey) -> Iterator[tuple[bytes, str]]:
     """Yield the key of each effect at which a selected event of any cursor has failed, with the reason."""
     for stored in storage.scan_all(survey.store, CURSORS):
         # The cursor's status reports these errors.
