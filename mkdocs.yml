@@ -70,6 +70,7 @@ plugins:
           - index.md: The problem that the library solves, and a quick start
           - guides/service.md: A production service to copy
           - start/tutorial.md
+      - start/scripts.md
           - start/*.md
           - guides/*.md
           - examples/*.md

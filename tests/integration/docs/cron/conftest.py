@@ -1,0 +1,35 @@
+import os
+import shutil
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.integration.docs.cron.providers import Bank, MailServer, mail_server
+from tests.integration.docs.pages import (
+    ROOT,
+    edit,
+    write_files,
+)
+from tests.support.http_server import serving
+
+
+@pytest.fixture
+def mail(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[MailServer]:
+    """Change to a directory with both scripts, and provide their mail server."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
+    write_files(ROOT / "docs/start/tutorial.md")
+    shutil.copy(ROOT / "docs/examples/cron/payouts.py", ".")
+    with mail_server() as server:
+        for script in ("newsletter.py", "payouts.py"):
+            edit(script, '"localhost", 8025', f'"127.0.0.1", {server.port}')
+        yield server
+
+
+@pytest.fixture
+def bank(monkeypatch: pytest.MonkeyPatch) -> Iterator[Bank]:
+    with serving(Bank()) as server:
+        monkeypatch.setenv("BANK_URL", server.url)
+        yield server
