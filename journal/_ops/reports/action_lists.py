@@ -11,8 +11,8 @@ from journal._base.codec.keys import decode_key
 from journal._base.format.records import ActionRow, shown_action
 from journal._base.support.times import to_datetime
 from journal._engine.consumers.repairs.cursor_actions import (
-    History,
     Indexes,
+    ListedActions,
     Listing,
     is_resolution,
     read_actions,
@@ -42,7 +42,7 @@ def read_history(reader: storage.Reader, name: str, revision: int, indexes: Inde
     history = index.history
     if history is None or history.revision != revision:
         actions = read_actions(reader, name, max(index.count - _LISTED_MAX, 0)) if index.count else []
-        history = History(revision, tuple(map(action_of, actions)))
+        history = ListedActions(revision, tuple(map(action_of, actions)))
         indexes[name] = replace(index, history=history)
     return history.actions
 

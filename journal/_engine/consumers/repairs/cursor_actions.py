@@ -48,7 +48,7 @@ class Listing(msgspec.Struct, frozen=True):
     parked: list[ActionRow]
 
 
-class History(msgspec.Struct, frozen=True):
+class ListedActions(msgspec.Struct, frozen=True):
     """The newest actions, for one revision of a cursor."""
 
     revision: int
@@ -79,7 +79,7 @@ class ActionIndex(msgspec.Struct, frozen=True):
     failed: frozenset[int] = frozenset()
     pause: ActionRow | None = None
     listing: Listing | None = None
-    history: History | None = None
+    history: ListedActions | None = None
 
 
 Indexes = dict[str, ActionIndex]
