@@ -91,7 +91,7 @@ class Checks:
         row, operator = self._sim.rows[item.stream], self._sim.operator
         is_set_aside = any(each in operator.dismissed or operator.has_parked(each) for each in row.positions)
         is_blocked = any(self._blocks(row, book) for book in row.books)
-        return row.has_bug or is_blocked or is_set_aside or item.state == "parked"
+        return row.has_bug or is_blocked or is_set_aside
 
     def _blocks(self, row: Row, book: Book) -> bool:
         """Return whether a provider keeps a row from finishing. Its rejection of an old version doesn't."""

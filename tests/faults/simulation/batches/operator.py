@@ -46,9 +46,10 @@ class Operator:
                 self._dismiss(item.position)
 
     def has_parked(self, position: int) -> bool:
-        """Return whether an event has ever been parked."""
+        """Return whether an event has ever been parked, or is listed as parked since a resolution or a retry."""
         (cursor,) = self._sim.observer.admin.consumers()
-        return any((each.position, each.action) == (position, "park") for each in cursor.actions)
+        parkings = [each for each in cursor.actions if each.action == "park"]
+        return any(each.position == position for each in (*parkings, *cursor.parked))
 
     def attend(self, left: Sequence[Leftover]) -> None:
         """Act on each leftover that needs it. Doubts come first, because other rows may only be waiting for them."""
