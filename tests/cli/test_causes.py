@@ -10,6 +10,7 @@ from typer.testing import CliRunner
 
 import journal
 from journal.cli.app import app as cli
+from journal.testing import ManualClock
 from tests.support.checkout import DECLINED, Checkout
 from tests.support.cli import not_found, printed_command, run, run_json
 
@@ -102,7 +103,8 @@ def test_command_for_a_stuck_consumer_asks_only_about_its_effect(tmp_path: Path,
 
 
 def test_failed_idempotent_effect_is_not_uncertain_while_a_consumer_repeats_it() -> None:
-    with journal.open(":memory:") as j:
+    clock = ManualClock()
+    with journal.open(":memory:", clock=clock) as j:
         j.append("orders", 1, op_id="1")
         mail = journal.Intent("mail", run=partial(fail, "down"), idempotent="forever")
         j.save_cursor("receipts", j.recover(0, intents=lambda _: [mail]))
@@ -110,6 +112,8 @@ def test_failed_idempotent_effect_is_not_uncertain_while_a_consumer_repeats_it()
         assert (status.uncertain, status.cursors[0].reason) == (0, "failed")
 
         j.admin.move_cursor("receipts", None, actor="ann", reason="retired", force=True)
+        assert j.admin.status().uncertain == 0  # The program may still call recover() with a numeric cursor.
+        clock.advance(3600)
         assert j.admin.status().uncertain == 1
 
 
