@@ -340,7 +340,7 @@ def test_outage_reaches_only_a_few_streams_and_the_rest_is_read(
 ) -> None:
     monkeypatch.setattr("recovery.scheduling.breaker._PROBE_SECONDS_MIN", HOUR)
     if not isinstance(error, RetryAfter):
-        monkeypatch.setattr("journal._engine.consumers.concurrent.coordinator.RETRY_DEFAULT", Retry(initial=HOUR))
+        monkeypatch.setattr("journal._engine.consumers.concurrent.policy.RETRY_DEFAULT", Retry(initial=HOUR))
     names = [f"firm{number}" for number in range(20)]
     payroll.freeze(*names, error=error)
     payroll.add(*[f"{name} 1" for name in names])
@@ -364,7 +364,7 @@ def test_live_stream_behind_many_dead_ones_is_served(payroll: Payroll) -> None:
 def test_one_more_failure_beside_many_old_ones_pauses_no_stream(
     payroll: Payroll, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("journal._engine.consumers.concurrent.coordinator.RETRY_DEFAULT", Retry(initial=HOUR))
+    monkeypatch.setattr("journal._engine.consumers.concurrent.policy.RETRY_DEFAULT", Retry(initial=HOUR))
     payroll.options = {"idempotent": "forever"}
     with with_mails_between(payroll, 5):
         payroll.add("mail 5", "mail 6")
@@ -372,7 +372,7 @@ def test_one_more_failure_beside_many_old_ones_pauses_no_stream(
 
 
 def test_restart_behind_many_failures_sends_only_a_few(payroll: Payroll, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._engine.consumers.concurrent.coordinator.RETRY_DEFAULT", Retry(initial=HOUR))
+    monkeypatch.setattr("journal._engine.consumers.concurrent.policy.RETRY_DEFAULT", Retry(initial=HOUR))
     payroll.options = {"idempotent": "forever"}
     with with_mails_between(payroll, 10):
         payroll.start_counting()
