@@ -11,6 +11,7 @@ SAME_AS_FIRST_STABLE = {
     RC7: ["backed_up", "backup", "blocked", "consumers", "events", "forgotten", "main", "maintenance", "tags"],
     "v1.0.0rc7": ["main"],
     "v1.0.0rc8": ["giving_up"],
+    "v1.0.0rc8-repairs": ["declined"],
 }
 """The modules whose port would be the same as the module of `FIRST_STABLE`, which they use instead."""
 
