@@ -99,6 +99,20 @@ def test_unchanged_request_of_a_later_event_is_not_sent_again(payouts):
     assert payouts.sent == ["closed"]
 
 
+def test_later_event_with_the_same_rejected_request_is_left_until_it_has_run(payouts):
+    payouts.options["gives_up"] = True
+    payouts.recover_options["keep_going"] = True
+    payouts.reject()
+    second = payouts.reject()
+    payouts.trouble.clear()
+    payouts.j.admin.resolve(KEY, NotPerformed("reopened"), resend=True, **BY)  # The first event then gives up.
+
+    assert [(item.position, item.needs_operator) for item in payouts.recover().left] == [(second, True)]
+
+    payouts.j.admin.retry_consumer("payouts", position=second, **BY)
+    assert (payouts.recover().left, payouts.paid, payouts.mailed) == ((), ["closed"], ["row-2"])
+
+
 def test_deferred_request_gives_way_to_its_correction(payouts):
     payouts.options["gives_up"] = True
     payouts.add("busy")

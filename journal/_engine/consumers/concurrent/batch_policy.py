@@ -32,7 +32,7 @@ _PROBES_MAX: Final = 3
 _DELAY_SECONDS_MIN: Final = 1.0
 _MISTAKES: Final = ("conflict", "orphaned", "corrupt")
 """Only a person can end these stops. A script has no rolling deployment for which it would be worth waiting."""
-_SHARED_REJECTION: Final = "an effect that it shares with another caller has failed permanently"
+_SHARED_REJECTION: Final = "an effect that it shares with another event or caller has failed permanently"
 
 
 class BatchPolicy(Policy):
@@ -108,9 +108,9 @@ class BatchPolicy(Policy):
         return not row.is_in_doubt and row.failure.reason not in ("unresolved", failures.WAITING)
 
     def action_after_rejection(self, work: ConsumerWork) -> Steps[ActionRow | None]:
-        """Park the event if another caller has made the attempt. Nothing else would tie the failure to this cursor."""
+        """Park the event unless it has made the attempt itself. A resend only returns to the event that did."""
         event, key = work.committed, work.effects[len(work.outcomes) - 1].encoded_key
-        if not (yield from Read(partial(self._is_rejection_of_other, key), is_long=True)):
+        if not (yield from Read(partial(self._is_rejection_of_other, key, event.position), is_long=True)):
             return None
         return ActionRow(
             PARK_ACTION,
@@ -123,11 +123,13 @@ class BatchPolicy(Policy):
             key=key,
         )
 
-    def _is_rejection_of_other(self, key: bytes, reader: storage.Reader) -> bool:
+    def _is_rejection_of_other(self, key: bytes, own_position: int, reader: storage.Reader) -> bool:
         state = ledger.read_effect(reader, key)
-        if state is None or state.record.consumer == self._name or not ledger.is_unhandled(state.record):
+        if state is None or not ledger.is_unhandled(state.record):
             return False
         other, position = state.record.consumer, state.record.event_position
+        if (other, position) == (self._name, own_position):
+            return False
         return not other or not cursor_actions.is_dismissed(reader, other, position, self._ctx.action_indexes)
 
     def note_counts(self, counts: Mapping[Outcome, int]) -> None:
