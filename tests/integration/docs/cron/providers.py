@@ -86,7 +86,6 @@ class BankHandler(BaseHTTPRequestHandler):
         with contextlib.suppress(ConnectionError):
             self.send_response_only(status)
             self.send_header("Content-Length", str(len(body)))
-            self.send_header("Retry-After", "0")
             self.end_headers()
             self.wfile.write(body)
 
