@@ -42,6 +42,7 @@ _NOT_A_CODE: Final = re.compile(
 Any other short number may be a code. It keeps its effects apart, because one resolution covers a whole group.
 """
 
+INTERRUPTED: Final = "The attempt was interrupted"
 _UNCONFIRMED: Final = "A retry failed permanently, but an earlier attempt may have succeeded"
 _FOUND: Final = "An attempt failed permanently, but the lookup found a result"
 _ERASED: Final = "the provider's error was erased"
@@ -67,7 +68,7 @@ def cause_of(reader: Reader, state: Row[StoredEffectEvent], *, is_running: bool)
         return entry.error or entry.reason
     # The record that makes an effect uncertain does not repeat the error of the attempt.
     error = error_before(reader, state) if entry.phase is UNCERTAIN else None
-    return error or "The attempt was interrupted"
+    return error or INTERRUPTED
 
 
 def silent_owner(store: Store, entry: StoredEffectEvent) -> OwnerStatus | None:

@@ -18,6 +18,7 @@ from journal._engine.consumers.progress.failures import NEEDS_OUTCOME
 from journal._engine.effects import ledger
 from journal._engine.log.cursors import read_row
 from journal._engine.log.metadata import stored_at
+from journal._ops.reports.causes import INTERRUPTED, cause_of
 from journal._ops.reports.cursor_advice import join_paragraphs
 from journal._ops.reports.cursor_facts import STUCK_SECONDS, CursorFacts
 from journal._ops.reports.failed_events import FailedEvent
@@ -71,14 +72,15 @@ class Outages:
             self._by_provider[row.provider][position] = row
 
         queues = waiting.saved.slow_providers if facts.is_running else ()
-        failing = [*waiting.circuits, *(queue for queue in queues if self._keeps_failing(queue.provider))]
+        circuits = [each for each in waiting.circuits if self._shows_outage(each)]
+        failing = [*circuits, *(queue for queue in queues if self._keeps_failing(queue.provider))]
         named = [self._of_circuit(circuit) for circuit in failing]
         named += self._partial_outages({outage.provider for outage in named})
         slow = [queue for queue in queues if queue not in failing]
         named += [Outage(queue.provider, queue.waiting, failed=0, uncertain=0, is_slow=True) for queue in slow]
-        total = max(len(named), waiting.saved.open_circuits_total if waiting.circuits else 0)
+        unsaved = waiting.saved.open_circuits_total - len(waiting.circuits) if waiting.circuits else 0
         self.listed = (*self._own_outage(), *named[:_LISTED_MAX])
-        self.unlisted = total - len(named[:_LISTED_MAX])
+        self.unlisted = max(len(named), len(circuits) + unsaved) - len(named[:_LISTED_MAX])
         self.widespread = {each.provider for each in (*self.listed, *named) if self._is_widespread(each)}
 
     def problems(self) -> Iterator[Problem]:
@@ -134,7 +136,8 @@ class Outages:
     def _advise(self, outage: Outage, *, is_long: bool) -> str:
         rows = (row for at, row in self._by_provider[outage.provider].items() if not self._needs_resolution(at))
         has_other_causes = not all(map(_is_provider_failure, rows))
-        is_waiting_enough = self._facts.is_running and not outage.uncertain and not has_other_causes
+        is_retrying = self._facts.is_running and self._facts.pause is None
+        is_waiting_enough = is_retrying and not outage.uncertain and not has_other_causes
         may_be_events = outage.provider not in (None, *self._circuits) and self._facts.waiting.blocked
         has_more = self.unlisted and outage is self.listed[-1]
         return join_paragraphs(
@@ -158,8 +161,21 @@ class Outages:
         return Outage(circuit.provider, circuit.waiting + failed, failed, uncertain, circuit.is_at_limit)
 
     def _keeps_failing(self, provider: str) -> bool:
-        failures = [row.failure for row in self._by_provider[provider].values() if _is_retried(row)]
-        return sum(each.count for each in failures) >= _FAILURES_MIN
+        rows = [row for row in self._by_provider[provider].values() if _is_retried(row)]
+        return sum(row.failure.count for row in rows) >= _FAILURES_MIN and not all(map(self._was_interrupted, rows))
+
+    def _shows_outage(self, circuit: CircuitRow) -> bool:
+        """Return whether an open circuit holds back events, or its provider has failed. A crash can open it too."""
+        rows = self._by_provider[circuit.provider].values()
+        may_have_failed = len(rows) < circuit.failed or not all(map(self._was_interrupted, rows))
+        return bool(circuit.waiting) or circuit.is_at_limit or may_have_failed
+
+    def _was_interrupted(self, row: FailedRow) -> bool:
+        """Return whether an event only waits because its process ended, which says nothing about the provider."""
+        facts, failure = self._facts, row.failure
+        state = ledger.read_effect(facts.store, failure.key) if failure.key and not failure.error else None
+        is_running = state is not None and facts.store.owner_status(state.record.owner) is not None
+        return state is not None and cause_of(facts.store, state, is_running=is_running) == INTERRUPTED
 
     def _partial_outages(self, listed: set[str | None]) -> Iterator[Outage]:
         for provider, rows in self._by_provider.items():
