@@ -56,7 +56,8 @@ class Problem(msgspec.Struct, _Response, frozen=True, repr_omit_defaults=True):
             The other problems concern:
 
             - Effects: `uncertain-effect`, `continued-effect`, `hung-effect`, `duplicate-effect`, `permanent-failure`,
-              `failed-in-doubt`, `failed-in-a-row` and `unwanted-in-a-row`.
+              `failed-in-doubt`, `failed-in-a-row` and `unwanted-in-a-row`. A `failed-effect`, such as a declined
+              refund, didn't happen but needs an operator, so `Status.uncertain` counts it too.
             - A restore: `unconfirmed-restore`, `held`, `looking-up`, `logged-success` and `missing-effect`.
             - Timers: `timer-failing`, `timer-held`, `timer-late` and `timer-queue`.
             - Storage: `upgrade`, `full`, `mirror`, `outbox-waiting` and `outbox-refused`.

@@ -99,6 +99,34 @@ def test_printed_commands_finish_a_saga_whose_compensation_was_done_by_hand(agen
     assert command(agency, "status", agency.j.path).exit_code == 0
 
 
+def test_declined_compensation_is_listed_once_as_failed(agency: Agency) -> None:
+    agency.decline()
+    agency.decline("cancel-hotel")
+    agency.recover()
+
+    status = agency.admin.status()
+
+    assert ([each.reason for each in status.problems], status.uncertain) == (["failed-effect"], 1)
+    assert command(agency, "status", agency.j.path).stdout.startswith("Action required: 1 failed effect.")
+
+
+def test_resending_the_group_of_a_compensation_leaves_a_declined_charge_alone(agency: Agency) -> None:
+    agency.decline()
+    agency.decline("cancel-hotel")
+    agency.recover()
+    agency.charge_options = {"on_permanent_failure": None}
+    agency.order("trip-2")
+    agency.decline()
+    agency.recover()
+
+    shown = command(agency, "show", agency.j.path, CANCELLATION).stdout
+    (resend,) = (line for line in shown.splitlines() if "--group" in line and "--resend" in line)
+    result = command(agency, *shlex.split(resend)[1:])
+
+    assert result.exit_code == 0, result.output
+    assert [each.record.key for each in agency.admin.attention(failed=True)] == [key("charge", "trip-2")]
+
+
 def test_late_success_is_reported_until_the_printed_command_acknowledges_it(agency: Agency, tmp_path: Path) -> None:
     agency.charge_options = {"reconcile": None, "idempotent": False}
     agency.j.store.backup(tmp_path / "backup")

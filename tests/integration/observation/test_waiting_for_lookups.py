@@ -124,7 +124,7 @@ def test_stuck_consumer_names_the_error_and_its_effect_keeps_waiting(j: Journal,
         assert listed(j) == []
         assert headline(j.admin.status()) == (
             "Action required: 1 stuck consumer. "
-            "'shop': Its lookup failed (ConnectionError: lookup is down) after: TimeoutError: no answer"
+            "'shop': Its lookup failed (ConnectionError: lookup is down) after: TimeoutError: no answer."
         )
 
 

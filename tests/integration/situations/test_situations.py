@@ -91,8 +91,18 @@ def check_verdict(situation: Situation, shown: Shown, display: str) -> None:
     must_act = situation.who != "nobody"
     assert shown.needs_operator == must_act, display
     assert not (must_act and "nothing to do" in shown.text), display
+    reasons = {each.reason for each in situation.causes}
+    if "paused" in reasons:
+        assert not any(promise in shown.text for promise in ("Next try", "restart the consumer", "will catch up")), (
+            display
+        )
     if shown.headline is not None:
         assert shown.headline.startswith("Action required" if must_act else "No action required"), display
+        assert shown.headline.endswith((".", "…")), display
+        if reasons & {"stopped", "unattended"}:
+            assert ("No process runs" if must_act else "stopped consumer") in shown.headline, display
+        if "paused" in reasons:
+            assert ("Paused by" if must_act else "paused consumer") in shown.headline, display
         if situation.who == "provider":
             assert "provider 'payments'" in shown.headline, display
             assert "fix" in shown.headline, display

@@ -74,9 +74,11 @@ def _describe_uncertain(survey: Survey, states: list[ledger.State], *, is_contin
             remedies = for_attempt(survey.store, grouped[first.record.position])
         else:
             remedies = _resolve_group(first, through, is_continued=is_continued)
+        is_in_doubt = is_continued or any(effect.may_have_happened for effect in effects)
+        count = f"{'at least ' if is_cut and not is_alone else ''}{len(effects):,}"
         yield Problem(
-            reason,
-            f"{noun} ({'at least ' if is_cut and not is_alone else ''}{len(effects):,})",
+            reason if is_in_doubt else "failed-effect",
+            f"{noun if is_in_doubt else 'Failed effects'} ({count})",
             any(effect.record.position in urgent for effect in effects),
             len(effects),
             is_lower_bound=is_cut and not is_alone,
@@ -117,6 +119,8 @@ def _resolve_group(first: EffectDetail, through: int, *, is_continued: bool) -> 
         outcome, reason, purpose = likely
         yield Remedy("resolve_group", purpose, group, reason, outcome)
     yield Remedy("resolve_group", "To resolve this group, one effect at a time", {"group": first.group})
+    if state_of(first) == "compensation-failed":
+        yield Remedy("describe_effect", "To see an effect's history, and how to resend it", {"key": first.record.key})
     if is_continued:
         purpose = "If they aren't worth checking, record that their outcome is unknown"
         yield Remedy("resolve_group", purpose, group, "not worth checking", "uncertain")

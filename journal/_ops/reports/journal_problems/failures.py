@@ -71,8 +71,10 @@ def _describe_permanent(survey: Survey) -> Iterator[Problem]:
     yield from unlisted("failed-in-doubt", len(rest), noun, needs_operator=is_urgent)
 
     by_consumer = defaultdict(list)
+    listed = {state.position for state in survey.uncertain}  # Failed compensations have their own problem.
     for state in found.of_consumers:
-        by_consumer[state.record.consumer].append(state)
+        if state.position not in listed:
+            by_consumer[state.record.consumer].append(state)
     for name, states in sorted(by_consumer.items()):
         effects = [details.effect_detail(survey.store, state, survey.indexes) for state in states[:limit]]
         advice = [ADVICE[each] for each in sorted(set(map(state_of, effects)))]
