@@ -234,7 +234,7 @@ def test_database_that_does_not_answer_is_reported_as_down(postgres_url: str, mo
     with journal.open(postgres_url, create=True) as j:
         registry.register(JournalCollector(j))
         with monkeypatch.context() as patch:
-            patch.setattr("journal.contrib.prometheus._PROBE_SECONDS", 0.01)
+            patch.setattr("journal.contrib._probe._PROBE_SECONDS", 0.01)
             patch.setattr(journal.Journal, "head", hang)
             ups = [registry.get_sample_value("journal_up", {"path": j.path}) for _ in range(2)]
             is_back.set()

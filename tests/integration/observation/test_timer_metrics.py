@@ -5,10 +5,12 @@ from collections.abc import Callable, Iterator
 import pytest
 from prometheus_client import CollectorRegistry
 
+import journal
 from journal import Journal
 from journal.contrib.opentelemetry import observe_timers
 from journal.contrib.prometheus import JournalCollector
 from tests.integration.observation.telemetry import Telemetry
+from tests.support.postgres import connect
 from tests.support.timer_incidents import failing_timers, open_in_the_past, set_expiry
 
 STREAMS = {"pending": 1, "failing": 3, "held": 2}
@@ -47,3 +49,20 @@ def test_opentelemetry_gets_the_timers_of_the_journals_that_are_open(j: Journal)
 
     assert {point.attributes["journal.timer.state"]: point.value for point in streams} == STREAMS
     assert lateness.value == pytest.approx(3_600, rel=0.1)
+
+
+@pytest.mark.postgres
+def test_opentelemetry_exports_other_metrics_while_the_database_does_not_answer(postgres_url, monkeypatch) -> None:
+    monkeypatch.setattr("journal.contrib._probe._PROBE_SECONDS", 0.01)
+    telemetry = Telemetry()
+    telemetry.meters.get_meter("shop").create_counter("orders").add(1)
+    with journal.open(postgres_url, create=True) as remote, open_in_the_past(":memory:") as local:
+        observe_timers(remote, local, meter_provider=telemetry.meters)
+        with connect(postgres_url) as blocker, blocker.transaction():
+            tables = blocker.execute("SELECT tablename FROM pg_tables WHERE schemaname = current_schema()").fetchall()
+            blocker.execute(f"LOCK TABLE {', '.join(name for (name,) in tables)}")
+
+            assert [point.value for point in telemetry.points("orders")] == [1]
+            (lateness,) = telemetry.points("journal.timer.lateness")
+
+    assert lateness.attributes["journal.id"] == local.journal_id
