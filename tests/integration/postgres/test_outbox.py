@@ -86,6 +86,47 @@ def test_only_a_committed_async_entry_is_appended(
     assert [event.data for event in j.read()] == [Order(2)]
 
 
+@pytest.mark.parametrize("is_async", [False, True])
+def test_session_has_locked_its_changed_row_by_the_time_it_enqueues(j, postgres_url, postgres_server, is_async) -> None:
+    """Otherwise, a second request could change the row first and enqueue second, and the stream would contradict it."""
+    import psycopg
+    from sqlalchemy import NullPool, create_engine, orm
+    from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+
+    sql(postgres_url, "CREATE TABLE customer AS SELECT 1 AS id, 'Rome' AS city")
+    ((schema,),) = sql(postgres_url, "SELECT current_schema()")
+    url = with_driver(postgres_server, "psycopg")
+
+    class Base(orm.DeclarativeBase):
+        pass
+
+    class Customer(Base):
+        __tablename__, __table_args__ = "customer", {"schema": schema}
+        id: orm.Mapped[int] = orm.mapped_column(primary_key=True)
+        city: orm.Mapped[str]
+
+    def check_second_request_waits() -> None:
+        with pytest.raises(psycopg.errors.LockNotAvailable):
+            sql(postgres_url, "SELECT FROM customer FOR UPDATE NOWAIT")
+
+    async def move() -> None:
+        engine = create_async_engine(url, poolclass=NullPool)
+        async with AsyncSession(engine) as session, journal.open_async(postgres_url, events=Order) as a:
+            customer = await session.get_one(Customer, 1)
+            customer.city = "Paris"
+            await a.enqueue(session, "customer-1", Order(1), op_id="moved")
+            check_second_request_waits()
+
+    if is_async:
+        asyncio.run(move())
+    else:
+        with orm.Session(create_engine(url, poolclass=NullPool)) as session:
+            customer = session.get_one(Customer, 1)
+            customer.city = "Paris"
+            j.enqueue(session, "customer-1", Order(1), op_id="moved")
+            check_second_request_waits()
+
+
 DJANGO = """
 import sys, journal, psycopg
 from django.conf import settings
