@@ -72,6 +72,12 @@ class AsyncItems(AsyncIterator[T]):
             raise StopAsyncIteration
         return self._items.popleft()
 
+    def __await__(self) -> NoReturn:
+        raise TypeError(
+            "this call returns an iterator, which can't be awaited. "
+            "Use `async for item in ...` instead, or `[item async for item in ...]` to get a list."
+        )
+
     async def aclose(self) -> None:
         """End the iteration."""
         self._has_ended = True
