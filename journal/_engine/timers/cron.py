@@ -267,6 +267,10 @@ def _zone(name: str) -> tzinfo:
 
 def _check_timezone(timezone: object) -> str:
     name = check_name(timezone, "timezone", _TEXT_BYTES_MAX)
+    if name.lower() in ("localtime", "posixrules"):
+        raise ValueError(
+            f"the time zone {name!r} differs from host to host. Use an IANA name, such as 'Europe/Berlin' or 'UTC'."
+        )
     zoneinfo = import_late("zoneinfo")
     try:
         zoneinfo.ZoneInfo(name)

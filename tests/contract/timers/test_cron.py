@@ -221,6 +221,7 @@ def test_cron_continues_until_it_is_cancelled(j: Journal, clock: ManualClock) ->
         ("* * * * * *", "UTC", ValueError, "five fields"),
         (None, "UTC", TypeError, "expression must be a str"),
         ("* * * * *", "Berlin", ValueError, "unknown time zone"),
+        ("* * * * *", "localtime", ValueError, "differs from host to host"),
         ("* * * * *", "Europe", ValueError, "unknown time zone"),
         ("* * * * *", "../../etc/passwd", ValueError, "unknown time zone"),
         ("* * * * *", None, TypeError, "timezone must be a str"),
