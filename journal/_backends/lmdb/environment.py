@@ -361,7 +361,11 @@ class SharedEnvironment(Environment):
                     paths.error_code(error), f"LMDB cannot open the data file ({error})", directory
                 ) from error
             reason = "LMDB needs unique PIDs, and this one is in use in another PID namespace"
-            advice = "share one PID namespace (docker run --pid=container:NAME, or shareProcessNamespace in Kubernetes)"
+            advice = (
+                "share one PID namespace (docker run --pid=container:NAME, or shareProcessNamespace within a pod). "
+                "If Kubernetes is replacing a pod, use the Recreate strategy or a StatefulSet, "
+                "which stop the old pod first"
+            )
             raise JournalBusyError(directory, os.getpid(), reason, advice) from error
 
     def mismatch_error(self) -> JournalBusyError:

@@ -179,7 +179,7 @@ def open_and_append(workspace: Workspace, wait_timeout: float) -> None:
         with workspace.open(wait_timeout=wait_timeout) as j:
             Service(workspace).append(j, "queryable", f"after {wait_timeout}")
     except JournalBusyError as error:
-        send_to_parent(error.pid)
+        send_to_parent((error.pid, error.advice))
     else:
         send_to_parent("opened")
 
@@ -191,7 +191,7 @@ def test_open_with_duplicate_pid_raises_busy_error(processes: Processes, workspa
 
     second = processes.start(in_container, 1, open_and_append, workspace, 0.3)
     assert second.receive() == "opens"
-    holder_pid = second.receive()
+    holder_pid, advice = second.receive()
     second.value()
     first.send("end")
     first.value()
@@ -199,6 +199,7 @@ def test_open_with_duplicate_pid_raises_busy_error(processes: Processes, workspa
     assert third.receive() == "opens"
 
     assert holder_pid == 1
+    assert "the Recreate strategy or a StatefulSet" in advice
     assert third.receive() == "opened"
     recovery, state = processes.run(recover, workspace, check_intent=False)
     check_all(workspace, recovery, state)
