@@ -21,7 +21,7 @@ def open_journal(
     """Open an existing journal with the logger from `open_logger`, and apply `handle_errors` to the block."""
     with open_logger(log, output, readonly=readonly) as logger, handle_errors():
         require_journal(path)
-        with journal.open(path, readonly=readonly, logger=logger or quiet_logger()) as j:
+        with journal.open(path, readonly=readonly, logger=logger or quiet_logger(), _waits_for_server=False) as j:
             yield j
 
 

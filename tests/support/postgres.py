@@ -163,6 +163,14 @@ def stop(directory: Path, mode: str = "immediate") -> None:
         run("pg_ctl", "stop", "-D", directory, "-m", mode)
 
 
+@pytest.fixture(scope="session", autouse=True)
+def open_fails_at_once() -> Iterator[None]:
+    """Keep `open` from retrying an unreachable server. This doesn't apply to the programs that a test starts."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("journal._engine.runtime.opening.OUTAGE_SECONDS", 0)
+        yield
+
+
 @pytest.fixture
 def new_cluster() -> Iterator[Callable[..., Cluster]]:
     """Return a function that starts a private cluster with the given settings."""

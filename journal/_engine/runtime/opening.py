@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import random
+import threading
 import time
 import weakref
 from functools import partial
@@ -19,11 +20,16 @@ from journal._engine.log.outbox_order import WAITING
 from journal._engine.log.tags import needs as tag_needs
 from journal._engine.runtime.handle import Handle
 from journal._engine.runtime.options import OpenOptions
+from journal._engine.runtime.paths import is_postgres_url
 from journal._engine.runtime.sync_driver import SyncDriver
 from journal._engine.runtime.timer_thread import TimerThread
 from journal._engine.runtime.type_check import BLOCKED_BY_WRITERS
-from journal.errors import CorruptRecordError, JournalBusyError, JournalFullError
+from journal.errors import CorruptRecordError, JournalBusyError, JournalFullError, JournalUnavailableError
+from recovery.retry import to_seconds
 
+OUTAGE_SECONDS: Final = 20.0
+"""How long an unreachable server is retried. gunicorn kills a worker that takes 30 seconds to start."""
+_OUTAGE_PAUSE_SECONDS: Final = 0.5
 _BACKOFF_FACTORS: Final = (4, 8, 16, 32, 64, 128)
 """The longest pause before each retry, as a multiple of an attempt's duration. The last fits dozens of workers."""
 _ATTEMPT_SECONDS_MIN: Final = 0.02
@@ -32,8 +38,25 @@ _PAUSE_SECONDS_MAX: Final = 10.0
 """Bounds the wait for a refusal if the server is far away."""
 
 
-def open_handle(options: OpenOptions) -> Handle:
-    """Open the store, and record what other processes must know about this one. The call blocks."""
+def open_handle(options: OpenOptions, cancelled: threading.Event | None = None) -> Handle:
+    """Open the store, and record what other processes must know about this one.
+
+    The call blocks. It retries during a short outage of the server, unless `cancelled` is set.
+    """
+    started, cancelled = time.monotonic(), cancelled or threading.Event()
+    may_wait = options._waits_for_server and is_postgres_url(options.path)  # noqa: SLF001 - private to applications
+    while True:
+        try:
+            return _open_among_peers(options)
+        except JournalUnavailableError as error:
+            limit = min(to_seconds(options.wait_timeout, "wait_timeout"), OUTAGE_SECONDS)
+            is_over = time.monotonic() - started >= limit
+            if is_over or not (may_wait and error.is_temporary) or cancelled.wait(_OUTAGE_PAUSE_SECONDS):
+                raise
+
+
+def _open_among_peers(options: OpenOptions) -> Handle:
+    """Open the journal, and retry if other workers that are starting block a change of its types."""
     # New workers that start together each find the others open, and can't tell them from an earlier release. They would
     # all refuse a changed type. So each closes the store and retries with a random backoff, until one finds itself
     # alone and records the new types for all of them. A worker of an earlier release stays open, so the refusal stands.

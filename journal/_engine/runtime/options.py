@@ -50,6 +50,7 @@ class OpenOptions(msgspec.Struct, frozen=True, kw_only=True):
     on_error: Callable[[BaseException], object] | None
     connect: Callable[[], Any] | None
     _map_size: int
+    _waits_for_server: bool
 
 
 def check_options(options: OpenOptions) -> None:
