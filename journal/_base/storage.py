@@ -309,6 +309,7 @@ class Store(Reader, Protocol):
         is_restored: Whether there may be a row under `RESTORED_KEY`.
         is_remote: Whether reads wait for the network, and so must not run on an event loop.
         is_new: Whether opening this store created a durable journal.
+        is_invalid: Whether the server has rejected this store, for example because its schema was replaced.
         closed_reason: Why the store can no longer be used. Its methods then raise `JournalClosedError`.
     """
 
@@ -318,6 +319,7 @@ class Store(Reader, Protocol):
     is_restored: bool
     is_remote: bool = False
     is_new: bool = False
+    is_invalid: bool = False
     closed_reason: str | None
 
     @property

@@ -155,6 +155,10 @@ class Handle:
         if is_write:
             self.check_writable()
 
+    def is_closed(self) -> bool:
+        """Return whether this handle is known to be unusable for good."""
+        return self._pid != os.getpid() or self.store.closed_reason is not None or self.store.is_invalid
+
     def check_may_execute(self) -> None:
         """Reject `execute` in a function that every replay of an event calls again."""
         scope = current_scope.get()

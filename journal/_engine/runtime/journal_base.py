@@ -29,6 +29,16 @@ class JournalBase:
         return self._store.location
 
     @property
+    def closed(self) -> bool:
+        """Whether you have to open the journal again before you can use it in this process.
+
+        It's true after `close`, in a forked child, and once the journal has run into a `JournalClosedError`, for
+        example after a disk error. It stays false during an outage of PostgreSQL and never waits for the server, which
+        makes it suitable for a liveness probe.
+        """
+        return self._handle.is_closed()
+
+    @property
     def journal_id(self) -> str:
         """A random ID that the journal got when it was created, as 32 hexadecimal digits."""
         return self._store.journal_id
