@@ -29,6 +29,7 @@ from tests.support.stubs import unused
 CHECKSUMS = {
     "v1.0.0": "e1fa4e637fa57d3199f4d1c34faf7947e764622f0859e67392e69a4786e2beb2",
     "v1.0.0-level4": "43feb25db92ee13e78d1c4d6f54bfa169919d9de257b19db7bf8553996e29bb6",
+    "v1.0.0-level5": "9a36da126848587b383f060c12a211d06759d5a59b701a900a749bf6b39226d8",
     "v1.0.0-outages": "ee5e84c1e78a8b7b13fbe6927cd138a9d6206ff2c8bfe7a9862a07104ef4d54f",
     "v1.0.0-undeclared": "00e77a233d9cbc322f675570f6cc0a8c8ca7257077daa7a87c99ccdae302720c",
     "v1.0.0-waits": "ed046421402c2f5e1fc77afa239f3e278740684a7ea39fef0ac7c34898a53e06",
