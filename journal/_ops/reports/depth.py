@@ -26,7 +26,7 @@ class Depth(msgspec.Struct, frozen=True):
 
 
 QUICK: Final = Depth(listed=10, uncertain=20, continued=10, failed=250, losses=50)
-"""For `Admin.status`, which health checks and metrics call all the time."""
+"""For `Admin.status`, which alerts and metrics call all the time."""
 THOROUGH: Final = Depth(listed=10, uncertain=500, continued=50, losses=2_000)
 """For a person who is waiting for the answer."""
 COMPLETE: Final = Depth()
