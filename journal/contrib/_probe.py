@@ -14,7 +14,7 @@ _PROBE_SECONDS: Final = 3
 """How long a database may take to answer. A read retries for much longer, and an export gives up after 10 seconds."""
 
 
-class Probe:
+class MetricsProbe:
     """A cheap read in its own thread. The metrics themselves may be slow to read without any fault."""
 
     def __init__(self, journal: Journal | AsyncJournal) -> None:
