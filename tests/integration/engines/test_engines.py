@@ -149,11 +149,12 @@ def test_celery_charges_once_after_a_kill(
 
 
 @pytest.mark.parametrize("engine", ["dbos", TEMPORAL])
-def test_workflow_charges_once_after_a_kill(command: list[str]) -> None:
+def test_workflow_charges_once_and_ships_after_a_kill_and_a_new_release(engine: str, command: list[str]) -> None:
     die_after_first_delivery("providers.py")
 
     assert subprocess.call(command) == -signal.SIGKILL
-    assert "shipped" in subprocess.check_output(command, text=True)
+    edit(f"with_{engine}.py", '"shipped"', '"on its way"')
+    assert "on its way" in subprocess.check_output(command, text=True)
 
     assert deliveries("bank") == deliveries("courier") == {"7": 1}
 
