@@ -46,8 +46,8 @@ class Broker:
         self.url = f"redis://127.0.0.1:{self._port}"
         self.client: Any = redis.Redis.from_url(self.url, decode_responses=True)
 
-    def start(self) -> None:
-        command = [redis_server(), "--bind", "127.0.0.1", "--port", self._port, "--save", ""]
+    def start(self, *options: str) -> None:
+        command = [redis_server(), "--bind", "127.0.0.1", "--port", self._port, "--save", "", *options]
         self._process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
         wait_until(self._is_ready)
 
@@ -212,6 +212,39 @@ def test_entry_of_another_writer_loses_messages_only_without_the_check(broker: B
         catch_up(j)
 
     assert broker.ids() == ([placed] if checks else [])
+
+
+@pytest.mark.parametrize("client", ["Redis", "RedisCluster"])
+def test_feed_is_published_to_a_cluster(broker: Broker, client: str) -> None:
+    broker.kill()
+    broker.start("--cluster-enabled", "yes", "--cluster-port", str(free_port()), "--cluster-announce-ip", "127.0.0.1")
+    broker.client.execute_command("CLUSTER ADDSLOTSRANGE", 0, 16383)
+    wait_until(lambda: broker.client.cluster("INFO")["cluster_state"] == "ok")
+    edit("feed.py", "redis.Redis.", f"redis.{client}.")
+
+    with shop(":memory:") as j:
+        first = place(j, 1)
+        catch_up(j)
+        second = place(j, 2)
+        catch_up(j)
+
+    assert broker.ids() == [first, second]
+
+
+@pytest.mark.parametrize("safe_policy", ["noeviction", "volatile-lru"])
+def test_messages_wait_while_redis_may_evict_the_stream(broker: Broker, safe_policy: str) -> None:
+    with shop(":memory:") as j:
+        first = place(j, 1)
+        catch_up(j)
+        broker.client.config_set("maxmemory-policy", "allkeys-lru")
+        second = place(j, 2)
+        wait_until(lambda: "may evict the feed" in repr(j.admin.status()), is_expensive=True)
+        assert broker.ids() == [first]
+
+        broker.client.config_set("maxmemory-policy", safe_policy)
+        catch_up(j)
+
+    assert broker.ids() == [first, second]
 
 
 def test_trimmed_entries_are_not_published_again(broker: Broker, location: str) -> None:
