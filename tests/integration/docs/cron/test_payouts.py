@@ -135,6 +135,21 @@ def test_corrected_address_gets_the_statement_without_a_second_payout(
     assert (bank.books(), mail.addresses()) == ([BOB[:3]], [MOVED.email])
 
 
+def test_deferred_statement_is_still_sent_if_its_new_address_comes_with_a_conflict(
+    bank: Bank, mail: MailServer
+) -> None:
+    mail.answers[BOB.email] = "451 Try again later"
+    run(BOB)
+    mail.answers.clear()
+    changed = MOVED._replace(account="DE03")
+    assert run(changed) == (1, ["conflict"])
+
+    dismiss_what_is_left()
+
+    assert run(changed) == (0, [])
+    assert (bank.books(), mail.addresses()) == ([BOB[:3]], [BOB.email])
+
+
 def test_rejection_stays_listed_without_its_row_until_it_is_dismissed(bank: Bank) -> None:
     bank.answers[BOB.account] = 422
     assert run(BOB) == run() == (1, ["failed-permanently"])
