@@ -124,7 +124,8 @@ class LoopJournal:
         def call(*arguments: Any, **keywords: Any) -> Any:
             async def start() -> Any:
                 result = method(*arguments, **keywords)
-                return await result if inspect.isawaitable(result) else result
+                is_awaited = inspect.isawaitable(result) and not isinstance(result, AsyncIterator)
+                return await result if is_awaited else result
 
             result = self._loop.run(start)
             if hasattr(result, "__aenter__"):

@@ -79,7 +79,8 @@ class Trial:
 
 async def done(result: Any) -> Any:
     """Return the result of a call of either journal."""
-    return await result if inspect.isawaitable(result) else result
+    is_awaited = inspect.isawaitable(result) and not isinstance(result, AsyncIterator)
+    return await result if is_awaited else result
 
 
 async def listed(items: Any) -> list[Any]:

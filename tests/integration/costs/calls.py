@@ -2,8 +2,7 @@
 
 import asyncio
 import contextlib
-import inspect
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from typing import Any
 
 import journal
@@ -21,7 +20,7 @@ def opened(url: str, is_async: bool, **options: Any) -> Iterator[Call]:
     """Yield a function that calls a method of a `Journal` or an `AsyncJournal`, and collects what `read` yields."""
 
     async def complete(result: Any) -> Any:
-        return await result if inspect.isawaitable(result) else [item async for item in result]
+        return [item async for item in result] if isinstance(result, AsyncIterator) else await result
 
     def call(method: str, *arguments: Any, **keywords: Any) -> Any:
         if method.startswith("store."):

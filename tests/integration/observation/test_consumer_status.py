@@ -170,7 +170,7 @@ with journal.open(sys.argv[1], create=True).consumer("receipts", intents=lambda 
     j.append("orders", {}, op_id="1")
     assert metric(j, "journal_cursor_lag_seconds", cursor="receipts") > 0
     j.close()
-    assert re.search(r"(?m)^receipts +behind ", run("status", location).stdout)
+    assert re.search(r"(?m)^receipts +stopped ", run("status", location).stdout)
 
 
 def test_cursor_before_a_compacted_event_is_stuck(j: Journal) -> None:

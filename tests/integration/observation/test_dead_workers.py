@@ -137,7 +137,7 @@ def test_enqueued_event_of_a_dead_worker_needs_an_operator_after_five_minutes(po
         assert not j.admin.status().needs_operator
         clock.advance(1)
         assert web_headline(j) == ("failed", "Action required: waiting outbox entries.")
-        assert "a consumer isn't running" in overview(j)
+        assert "A consumer isn't running" in html.unescape(overview(j))
         assert "A consumer isn't running" in run("status", postgres_url).stdout
 
 
