@@ -64,5 +64,5 @@ class Shop(Workers):
     def finish(self) -> None:
         """Advance the clock until all reminders are due, and wait for them."""
         self.advance(timedelta(days=3))
-        wait_until(lambda: not list(self.journal.timers()))
+        wait_until(lambda: not any(timer.stream.startswith("order-") for timer in self.journal.timers()))
         self.wait_until_idle()

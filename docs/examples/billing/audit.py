@@ -21,7 +21,7 @@ def find_differences(j: Journal) -> list[str]:
     listed = stripe.Charge.list(limit=100).auto_paging_iter()
     charges = {charge.id: charge for charge in listed if charge.paid}
     in_progress = customers_being_charged(j)
-    known = recorded_charges(j)
+    known = recorded_charges(j) | refunded_by_rechecks(j)
 
     missing = [
         f"{charge} is missing at Stripe"
@@ -38,6 +38,11 @@ def find_differences(j: Journal) -> list[str]:
 def recorded_charges(j: Journal) -> set[str]:
     effects = j.effects(prefix=("charge",), phase="accepted")
     return {effect.proof for effect in effects}
+
+
+def refunded_by_rechecks(j: Journal) -> set[str]:
+    effects = j.effects(prefix=("extra-refund",), phase="accepted")
+    return {str(effect.key[1]) for effect in effects}
 
 
 def customers_being_charged(j: Journal) -> set[str]:

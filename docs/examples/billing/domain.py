@@ -50,6 +50,10 @@ class Refunded(Struct, frozen=True, tag="refunded"):
     refund: str
 
 
+class CustomerUpdated(Struct, frozen=True, tag="customer_updated"):
+    """Stripe has sent a webhook, whose copy of the customer may be outdated."""
+
+
 class CardChanged(Struct, frozen=True, tag="card_changed"):
     card: str
 
@@ -63,7 +67,8 @@ class Ended(Struct, frozen=True, tag="ended"):
 
 
 Outcome = Paid | Declined | Voided | Refunded
-Event = Subscribed | ChargeDue | Outcome | CardChanged | Prepaid | Ended
+CardEvent = CustomerUpdated | CardChanged
+Event = Subscribed | ChargeDue | Outcome | CardEvent | Prepaid | Ended
 
 
 class Subscription(Struct):

@@ -1,4 +1,7 @@
-"""Start the service and its providers: `python -m billing.run [PORT]`."""
+"""Start the service and its providers.
+
+Run `python -m docs.examples.billing.run [PORT]`.
+"""
 
 import os
 import sys
@@ -41,7 +44,7 @@ if __name__ == "__main__":
             "level": "INFO",
         }
         uvicorn.run(
-            "billing.server:api",
+            "docs.examples.billing.server:api",
             port=port,
             workers=2,
             log_config=LOGGING_CONFIG,

@@ -12,11 +12,19 @@ from fastapi.responses import JSONResponse
 from pydantic import AwareDatetime, BaseModel, Field
 
 import journal
+from docs.examples import payments
 from journal import IdentityConflictError, Journal, Refused
 
 from . import charges, mails
 from .audit import AuditDue, schedule_audit
-from .domain import Event, cancel, change_card, prepay, subscribe, subscriptions
+from .domain import (
+    CustomerUpdated,
+    Event,
+    cancel,
+    prepay,
+    subscribe,
+    subscriptions,
+)
 
 Customer = Annotated[str, Path(pattern=r"^cus_[A-Za-z0-9]{1,50}$")]
 Days = Annotated[int, Body(embed=True, ge=1, le=3660)]
@@ -53,11 +61,11 @@ Webhook = Annotated[stripe.Event, Depends(verify_webhook)]
 
 @asynccontextmanager
 async def lifespan(api: FastAPI) -> AsyncGenerator[None]:
-    charges.configure_stripe()
+    payments.configure_stripe()
     with journal.open(
         environ["JOURNAL_URL"],
         state=subscriptions,
-        events=Event | AuditDue,
+        events=Event | AuditDue | payments.RecheckDue,
     ) as j:
         schedule_audit(j)
         consumer = partial(j.consumer, start="beginning")
@@ -103,9 +111,8 @@ def post_webhook(event: Webhook) -> None:
     if event.type != "customer.updated":
         return
     j: Journal = api.state.journal
-    customer = event.data.object
-    if card := customer["default_source"]:
-        j.execute(change_card, customer["id"], card, key=f"stripe/{event.id}")
+    customer = event.data.object["id"]
+    j.append(customer, CustomerUpdated(), op_id=f"stripe/{event.id}")
 
 
 @api.exception_handler(Refused)

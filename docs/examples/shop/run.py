@@ -1,4 +1,4 @@
-"""Start the providers and the shop: `python run.py [PORT]`.
+"""Start the providers and the shop: `python -m docs.examples.shop.run [PORT]`.
 
 Before the first start, run `journal init shop.journal`.
 uvicorn replaces a worker that you kill.
@@ -8,8 +8,9 @@ import os
 import sys
 
 import uvicorn
-from providers import Providers
 from uvicorn.config import LOGGING_CONFIG
+
+from .providers import Providers
 
 if __name__ == "__main__":
     with Providers(
@@ -31,7 +32,7 @@ if __name__ == "__main__":
             "level": "INFO",
         }
         uvicorn.run(
-            "shop:api",
+            "docs.examples.shop.shop:api",
             port=int(sys.argv[1]) if sys.argv[1:] else 8000,
             workers=2,
             log_config=LOGGING_CONFIG,

@@ -1,4 +1,4 @@
-"""A shop in one file: a charge, a receipt, and a reminder three days later."""
+"""A small shop: a charge, a receipt, and a reminder three days later."""
 
 import smtplib
 from collections.abc import AsyncGenerator, Iterator
@@ -13,6 +13,7 @@ from fastapi import FastAPI
 from pydantic import BaseModel
 
 import journal
+from docs.examples import payments
 from journal import (
     Committed,
     Execute,
@@ -24,9 +25,7 @@ from journal import (
 )
 from journal.contrib import smtp
 
-stripe.api_key = environ["STRIPE_KEY"]
-stripe.api_base = environ["STRIPE_URL"]
-stripe.max_network_retries = 0
+payments.configure_stripe()
 
 
 class Order(BaseModel):
@@ -44,7 +43,7 @@ class ReminderDue(BaseModel):
     order: Order
 
 
-Event = Order | Declined | ReminderDue
+Event = Order | Declined | ReminderDue | payments.RecheckDue
 
 
 def decline(tx: Transaction, stream: str, order: Order) -> None:
@@ -55,15 +54,18 @@ def intents(j: Journal, event: Committed) -> Iterator[Intent | Execute]:
     match event.data:
         case Order() as order:
             ending = Execute(decline, event.stream, order, name="decline")
+            key = ("charge", event.stream)
+            rechecks = partial(payments.plan_rechecks, j, order.customer, key)
             yield Intent(
-                ("charge", event.stream),
-                run=partial(charge, order),
+                key,
+                run=partial(charge, order, payments.label_of(j, key)),
                 provider="stripe",
                 reconcile=partial(find_charge, order),
                 not_performed=stripe.InvalidRequestError,
                 permanent=stripe.CardError,
-                on_permanent_failure=lambda _: [ending],
+                on_permanent_failure=lambda _: [*rechecks(), ending],
             )
+            yield from rechecks()
             reminder = ReminderDue(order=order)
             delay = timedelta(days=3)
             j.schedule(event.stream, reminder, op_id="reminder", after=delay)
@@ -73,32 +75,29 @@ def intents(j: Journal, event: Committed) -> Iterator[Intent | Execute]:
             yield mail(event, order, "declined")
         case ReminderDue(order=order):
             yield mail(event, order, "reminder")
+        case payments.RecheckDue():
+            yield from payments.recheck(j, event)
 
 
-def charge(order: Order) -> str:
+def charge(order: Order, label: str) -> str:
     created = stripe.Charge.create(
         customer=order.customer,
         amount=order.cents,
         currency="eur",
         description=order.id,
+        metadata={"effect": label},
         # After a 500, Stripe may complete a charge that the lookup has missed.
         # The key keeps the retry from making a second one.
         idempotency_key=current_attempt().idempotency_key,
     )
-    return id_if_succeeded(created)
+    return payments.id_if_succeeded(created)
 
 
 def find_charge(order: Order) -> str:
     for found in stripe.Charge.list(customer=order.customer).auto_paging_iter():
         if found.description == order.id and found.status != "failed":
-            return id_if_succeeded(found)
+            return payments.id_if_succeeded(found)
     raise NotPerformed("Stripe has no such charge")
-
-
-def id_if_succeeded(charge: stripe.Charge) -> str:
-    if charge.status != "succeeded":  # The journal will look it up again.
-        raise RuntimeError(f"{charge.id} has the status {charge.status}")
-    return charge.id
 
 
 def mail(event: Committed, order: Order, kind: str) -> Intent:

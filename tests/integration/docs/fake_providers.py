@@ -38,6 +38,7 @@ class FakeStripe:
         assert record.customer not in self.gone, f"{record.customer} must not be charged any more"
         record.id = f"ch_{len(self.charges) + 1}"
         record.status = "failed" if self.is_declining else "succeeded"
+        record.refunded = False
         self.charges.append(record)  # Stripe lists declined charges too.
         if self.is_declining:
             raise stripe.CardError("declined", param=None, code="card_declined")

@@ -6,7 +6,6 @@ import itertools
 import json
 import os
 import re
-import shutil
 import subprocess
 import sys
 import time
@@ -25,6 +24,7 @@ import stripe
 from starlette.testclient import TestClient
 
 import journal
+from docs.examples import payments
 from docs.examples.billing import audit, charges, domain, mails, server
 from docs.examples.billing.providers import WEBHOOK_SECRET, Fault, Providers
 from journal import Journal
@@ -105,7 +105,7 @@ class Billing:
 @pytest.fixture
 def billing(new_journal_location: Callable[[], str]) -> Iterator[Billing]:
     clock = ManualClock()
-    events = domain.Event | audit.AuditDue
+    events = domain.Event | audit.AuditDue | payments.RecheckDue
     with journal.open(new_journal_location(), create=True, state=domain.subscriptions, events=events, clock=clock) as j:
         server.api.state.journal = j
         billing = Billing(j, clock)
@@ -114,7 +114,7 @@ def billing(new_journal_location: Callable[[], str]) -> Iterator[Billing]:
             mock.patch.dict(os.environ, environment),
             mock.patch.dict(vars(stripe)),  # The SDK's settings are global.
         ):
-            charges.configure_stripe()
+            payments.configure_stripe()
             billing.providers.add_customer("ann", "good")
             yield billing
 
@@ -158,6 +158,21 @@ def test_card_changed_during_a_charge_waits_for_its_outcome(billing: Billing, ca
     billing.wait(days=40)
 
     assert billing.attempt_days == days
+
+
+def test_late_webhook_neither_restores_the_old_card_nor_uses_up_an_attempt(billing: Billing) -> None:
+    late = change_card(billing.providers, "ann", "good")
+    billing.change_card("declined")
+    billing.subscribe("declined")
+    billing.wait(hours=1)
+    attempts = list(billing.attempt_days)
+
+    for _ in range(2):
+        billing.client.post("/stripe", **late).raise_for_status()
+    billing.wait(hours=1)
+
+    assert billing.journal.load("cus_ann").state.card == "card_ann_declined"
+    assert billing.attempt_days == attempts
 
 
 def test_webhooks_for_the_same_card_cut_only_one_wait_short(billing: Billing) -> None:
@@ -220,7 +235,7 @@ def test_customer_who_leaves_while_stripe_is_down_is_not_charged(billing: Billin
 
     assert billing.providers.charges() == []
     assert billing.providers.mails == ["Subscription cus_ann ended: cancelled"]
-    assert list(billing.journal.read())[-1].data == domain.Voided(invoice=1)
+    assert list(billing.journal.read("cus_ann"))[-1].data == domain.Voided(invoice=1)
 
 
 @pytest.mark.parametrize("action", ["cancel", "prepay"])
@@ -238,7 +253,7 @@ def test_closed_invoice_is_voided_only_when_the_lookup_finds_no_charge(billing: 
 
     assert billing.attempt_days == [0]
     assert providers.charges() == []
-    assert list(billing.journal.read())[-1].data == domain.Voided(invoice=1)
+    assert list(billing.journal.read("cus_ann"))[-1].data == domain.Voided(invoice=1)
 
 
 @pytest.mark.parametrize("refund_fault", [None, "refuse", "lose-response"])
@@ -430,11 +445,11 @@ def test_renewals_and_dunning_survive_kills(new_journal_location: Callable[[], s
 
 
 def test_one_command_starts_the_service(tmp_path: Path) -> None:
-    shutil.copytree(ROOT / "docs/examples/billing", tmp_path / "billing")
+    environment = os.environ | {"PYTHONPATH": str(ROOT)}
     port = free_port()
-    command = [sys.executable, "-m", "billing.run", str(port)]
+    command = [sys.executable, "-m", "docs.examples.billing.run", str(port)]
     with subprocess.Popen(
-        command, cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+        command, cwd=tmp_path, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
     ) as process:
         try:
             assert process.stdout is not None

@@ -17,6 +17,7 @@ import httpx
 import pytest
 import stripe
 
+from docs.examples import payments
 from docs.examples.billing import charges, domain as billing, mails
 from journal import AsyncJournal, Journal, Key
 from journal.testing import AsyncWork, Work, explore
@@ -46,15 +47,21 @@ def assert_sent_once(j: Journal, sent: list[str], due: Mapping[str, Key]) -> Non
 def shop(monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
     for name in ("STRIPE_KEY", "STRIPE_URL", "SMTP_HOST"):
         monkeypatch.setenv(name, "unused")
-    for name in ("api_key", "api_base", "max_network_retries"):  # Importing the shop changes these.
+    for name in (
+        "api_key",
+        "api_base",
+        "max_network_retries",
+        "default_http_client",
+    ):  # Importing the shop changes these.
         monkeypatch.setattr(stripe, name, getattr(stripe, name))
     yield import_module("docs.examples.shop.shop")
     del sys.modules["docs.examples.shop.shop"]
 
 
-def test_shop_charges_once_and_sends_the_mails_that_match(shop: Any) -> None:
+def test_shop_charges_once_and_sends_the_mails_that_match(shop: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     def scenario(j: Journal, work: Work) -> None:
         shop.stripe = bank = FakeStripe()
+        monkeypatch.setattr(payments, "stripe", bank)
         shop.smtp = mailer = FakeSmtp()
         order = shop.Order(id="7", customer="cus_ann", email="ann@example.org", cents=1200)
         j.append("order-7", order, op_id="placed")
@@ -125,6 +132,7 @@ def test_subscriber_pays_for_exactly_the_periods_that_are_credited(monkeypatch: 
     def scenario(j: Journal, work: Work) -> None:
         bank = FakeStripe()
         monkeypatch.setattr(charges, "stripe", bank)
+        monkeypatch.setattr(payments, "stripe", bank)
         start = work.clock.now
         subscribe(j, work, "subscribe")
 
@@ -167,14 +175,14 @@ def test_subscriber_pays_for_exactly_the_periods_that_are_credited(monkeypatch: 
 
         plan = j.load("cus_ann").state
         assert not plan.is_charging
-        assert len(list(j.timers())) == (1 if plan.is_active else 0)
+        assert len(j.timers("cus_ann")) == (1 if plan.is_active else 0)
         is_in_dunning = plan.is_invoice_open and bank.is_declining
         assert plan.paid_until > start + duration or is_in_dunning or not plan.is_active
         endings = [ending.reason for ending in stored(j, "cus_ann", billing.Ended)]
         assert "cancelled" in endings or not bank.refunds
         assert endings.count("unpaid") == failed_attempts.count(4)
 
-    explore(scenario, state=billing.subscriptions)
+    explore(scenario, state=billing.subscriptions, events=billing.Event | payments.RecheckDue)
 
 
 def test_billing_sends_each_notice_once_or_lists_it(monkeypatch: pytest.MonkeyPatch) -> None:

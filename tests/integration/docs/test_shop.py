@@ -1,6 +1,7 @@
 """The shop example, judged by the records of localstripe and aiosmtpd."""
 
 import contextlib
+import os
 import random
 import re
 import subprocess
@@ -14,8 +15,6 @@ import journal
 from tests.conftest import ROOT
 from tests.support.shop import Shop
 from tests.support.workers import EVENTS
-
-EXAMPLE = ROOT / "docs" / "examples" / "shop"
 
 
 def test_200_orders_survive_40_kills(tmp_path: Path) -> None:
@@ -48,9 +47,10 @@ def test_200_orders_survive_40_kills(tmp_path: Path) -> None:
 
 def test_one_command_starts_the_shop(tmp_path: Path) -> None:
     journal.open(tmp_path / "shop.journal", create=True).close()
-    command = [sys.executable, str(EXAMPLE / "run.py"), "0"]
+    command = [sys.executable, "-m", "docs.examples.shop.run", "0"]
+    environment = os.environ | {"PYTHONPATH": str(ROOT)}
     with subprocess.Popen(
-        command, cwd=tmp_path, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+        command, cwd=tmp_path, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
     ) as process:
         try:
             assert process.stdout is not None

@@ -16,7 +16,8 @@ import stripe
 from aiohttp import web
 
 import journal
-from docs.examples.billing import charges, domain as billing
+from docs.examples import payments
+from docs.examples.billing import audit, charges, domain as billing
 from docs.examples.billing.providers import Providers
 from journal import Accepted, Journal
 from journal.testing import ManualClock, pass_time
@@ -44,6 +45,9 @@ class Stripe(Providers):
 
     def complete(self) -> None:
         asyncio.run_coroutine_threadsafe(self._interrupted.pop()(), self._loop).result()
+
+    def expire_keys(self) -> None:
+        self._responses.clear()
 
     @web.middleware
     async def _observe(self, request: Any, handler: Any) -> Any:
@@ -119,9 +123,11 @@ def shop(server: Stripe) -> Iterator[Example]:
 
 @pytest.fixture
 def subscription(server: Stripe) -> Iterator[Example]:
-    charges.configure_stripe()
+    payments.configure_stripe()
     clock = ManualClock()
-    with journal.open(":memory:", state=billing.subscriptions, clock=clock) as j:
+    with journal.open(
+        ":memory:", state=billing.subscriptions, events=billing.Event | payments.RecheckDue, clock=clock
+    ) as j:
         j.execute(billing.subscribe, "cus_ann", "ann@example.org", clock.now, key="subscribe")
         example = Example(j, clock, partial(j.recover, "bill", intents=partial(charges.intents, j), start="beginning"))
         example.cancel = partial(j.execute, billing.cancel, "cus_ann", key="cancel")
@@ -173,6 +179,7 @@ def reach_refund(example: Example, server: Stripe) -> None:
 
 
 in_each_example = pytest.mark.parametrize("example", ["shop", "subscription", "tickets"], indirect=True)
+in_shop_and_billing = pytest.mark.parametrize("example", ["shop", "subscription"], indirect=True)
 in_each_example_with_refunds = pytest.mark.parametrize("example", ["subscription", "tickets"], indirect=True)
 
 
@@ -187,6 +194,72 @@ def test_charge_that_is_completed_after_a_500_is_the_only_one(example: Example, 
 
     [charge] = server.records("charge")
     assert example.accepted("charge") == [charge.id]
+
+
+def charge_again_after_the_key_expires(example: Example, server: Stripe) -> None:
+    server.interrupts = "/v1/charges"
+    example.wait(minutes=1)
+    server.expire_keys()
+    example.wait(minutes=4)
+
+
+@in_shop_and_billing
+@pytest.mark.parametrize("days", [0.1, 5])
+def test_charge_that_is_completed_after_its_key_has_expired_is_refunded(
+    example: Example, server: Stripe, days: float
+) -> None:
+    charge_again_after_the_key_expires(example, server)
+    example.wait(days=days)
+    server.complete()
+    other_order = stripe.Charge.create(customer="cus_ann", amount=1200, currency="eur")
+    example.wait(days=8)
+
+    [kept, late, _], [refund] = server.records("charge"), server.records("refund")
+    assert (example.accepted("charge"), refund.charge) == ([kept.id], late.id)
+    assert audit.find_differences(example.j) == [f"{other_order.id} is missing in the journal"]
+
+
+@in_shop_and_billing
+def test_charge_that_is_completed_after_its_retry_was_declined_is_refunded(example: Example, server: Stripe) -> None:
+    [customer] = server.records("customer")
+    customer.default_source = "card_ann_declined"
+    charge_again_after_the_key_expires(example, server)
+    assert "Declined" in example.story()
+
+    customer.default_source = "card_ann_good"
+    server.complete()
+    late = server.records("charge")[-1]
+    example.wait(days=8)
+
+    assert [refund.charge for refund in server.records("refund")] == [late.id]
+
+
+def test_charge_that_is_completed_after_its_invoice_was_voided_is_refunded(
+    subscription: Example, server: Stripe
+) -> None:
+    server.interrupts = "/v1/charges"
+    subscription.wait(seconds=4)
+    subscription.cancel()
+    subscription.wait(minutes=5)
+    assert subscription.story()[-1] == "Voided"
+
+    server.complete()
+    subscription.wait(days=8)
+
+    [charge], [refund] = server.records("charge"), server.records("refund")
+    assert (refund.charge, subscription.j.timers()) == (charge.id, [])
+
+
+def test_recheck_keeps_a_charge_that_an_operator_has_accepted_in_other_words(shop: Example, server: Stripe) -> None:
+    server.interrupts = "/v1/charges"
+    shop.wait(minutes=1)
+    server.complete()
+    [record] = shop.j.effects(prefix=("charge",))
+    shop.j.admin.resolve(record.key, Accepted("seen"), expected_position=record.position, actor="bob", reason="paid")
+    shop.wait(days=8)
+
+    assert "RecheckDue" in shop.story()
+    assert server.records("refund") == []
 
 
 @in_each_example

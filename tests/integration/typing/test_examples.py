@@ -34,6 +34,7 @@ def examples(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     write_files(ROOT / "README.md")
     assert sorted(file.name for file in tmp_path.glob("*.py")) == ["shop.py", "web.py"]
     shutil.copytree(ROOT / "docs/examples/tickets", tmp_path, dirs_exist_ok=True)
+    shutil.copy(ROOT / "docs/examples/payments.py", tmp_path / "example_payments.py")
     for name in SERVICES:
         shutil.copytree(ROOT / "docs/examples" / name, tmp_path / f"example_{name}")
         make_package(tmp_path / f"example_{name}")
