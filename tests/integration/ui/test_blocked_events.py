@@ -102,7 +102,7 @@ def test_status_does_not_call_the_tries_of_a_blocked_stream_attempts(j: Journal)
 
     status = run("status", j.path).stdout
 
-    assert re.search("event +tries +next try +behind", status)
+    assert re.search("event +reason +tries +next try +behind", status)
     assert "The tries include lookups" in status
 
 
