@@ -140,8 +140,9 @@ class Outages:
         is_waiting_enough = is_retrying and not outage.uncertain and not has_other_causes
         may_be_events = outage.provider not in (None, *self._circuits) and self._facts.waiting.blocked
         has_more = self.unlisted and outage is self.listed[-1]
+        failed = f"{'at least ' if self._is_cut else ''}{format_count(outage.failed, 'failed event')}"
         return join_paragraphs(
-            f"It has {format_count(outage.failed, 'failed event')}." if outage.provider is None else None,
+            f"It has {failed}." if outage.provider is None else None,
             self._describe_uncertain(outage) if outage.uncertain else None,
             _FIX_ADVICE if has_other_causes else None,
             (_LONG_OUTAGE_ADVICE if is_long else _WAIT_ADVICE) if is_waiting_enough else None,
