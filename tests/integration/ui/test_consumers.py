@@ -377,13 +377,11 @@ def test_one_of_a_thousand_blocked_streams_is_resolved_and_another_is_resent(pag
 
             page.goto(f"{client.base_url}streams?prefix=an")
             page.get_by_role("link", name="ann").click()
-            expect(page.locator(".waiting-events")).to_contain_text("1 event behind it")
-            page.locator(".waiting-events").get_by_role("link", name="Actions").click()
-            apply(page, "retry_consumer", "will try again")
+            expect(page.locator("#problems")).to_contain_text("1 later event")
             wait_until(lambda: tenants.status().reason == "uncertain", is_expensive=True)
             tenants.check_flowing()
             del tenants.errors["ann"]
-            page.locator(".waiting-events").get_by_role("link", name="post").click()
+            page.locator("#problems").get_by_role("link", name="post").click()
             page.locator("input[value=not-performed]").check()
             page.get_by_label("Reason").fill("not in the provider's log")
             page.locator("#actions button").click()
