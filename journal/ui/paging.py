@@ -16,6 +16,13 @@ _NOTICE_FIELDS: Final = ("done", "changed", "unchanged")
 """These report an action, which the next page must not report again."""
 
 
+def check_trails(query: Fields) -> None:
+    """Raise `ValueError` for an invalid trail, which would otherwise only fail while its page is rendered."""
+    for name in query:
+        if name.endswith("_trail"):
+            fields.decode(query, name, list[str])
+
+
 def page_links(query: Fields, field: str, following: object) -> dict[str, dict[str, Any]]:
     """Return the query of each link by its label. `field` has the start of a page, and `following` that of the next."""
     trail_field = f"{field}_trail"
