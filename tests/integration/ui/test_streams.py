@@ -75,13 +75,13 @@ def test_operator_resolves_the_effect_that_blocks_a_consumer_and_its_lag_falls(p
         page.goto(str(client.base_url))
         row = page.locator(".row", has_text="receipts")
         expect(row).to_contain_text(re.compile(r"stuck.*TimeoutError: no answer.*Lag \d", re.DOTALL))
-        row.get_by_role("link", name="order-1", exact=True).click()
+        page.locator("#problems").get_by_role("link", name="order-1", exact=True).click()
         expect(page.locator("#events")).to_contain_text("Consumer receipts is blocked at this event")
         expect(page.locator(".payload")).to_have_text('"bob@example.org"')
         _, event, _ = j.read("orders")
         stored_at = event.at
         expect(page.locator("#events header time")).to_have_text(re.compile(rf"{stored_at:%Y-%m-%d %H:%M:%S}\.\d+ UTC"))
-        page.get_by_role("link", name="mail").click()
+        page.locator("#events").get_by_role("link", name="mail").click()
         page.get_by_label("It happened").check()
         page.get_by_label("Receipt or result").fill("null")
         page.get_by_label("Store it as").select_option("json")
@@ -109,7 +109,7 @@ def test_hostile_names_are_inert_and_their_links_work_on_a_phone(page: Page, j: 
             assert (response.status, page.locator("[data-evil]").count()) == (200, 0), url
             text, width, links = page.evaluate(
                 "[document.body.innerText, document.documentElement.scrollWidth,"
-                " [...document.querySelectorAll('.row a')].map(link => link.href)]"
+                " [...document.querySelectorAll('.row a, .facts a')].map(link => link.href)]"
             )
             assert ("onerror=alert(1)>{{7*7}}" in text, "\u202e" in text, width) == (True, False, 360), url
             urls.extend(set(links) - set(urls))
