@@ -264,7 +264,7 @@ def test_renewal_is_charged_once_unless_the_customer_has_left() -> None:
 def deliveries(tmp_path: Path) -> Iterator[Any]:
     with listings("integrations/webhooks.md", tmp_path):
         Path("tenants").mkdir()
-        Path("tenants/acme").write_text("https://acme.example", encoding="utf-8")
+        Path("tenants/acme").write_text("https://acme.example c2VjcmV0", encoding="utf-8")
         yield import_module("deliveries")
 
 

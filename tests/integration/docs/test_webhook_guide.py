@@ -1,8 +1,8 @@
 """Run the sender of the guide to webhooks as a process, against real HTTP servers."""
 
+import base64
 import contextlib
 import gzip
-import json
 import os
 import shutil
 import subprocess
@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from standardwebhooks import Webhook
 
 import journal
 from journal.testing import ManualClock
@@ -33,8 +34,16 @@ BOMB_BYTES = 32 * 2**20
 (CREATE_AND_PUBLISH,) = [block for block in read_blocks(PAGE) if block.language == "console"]
 
 
+def secret(tenant: str) -> str:
+    return base64.b64encode(f"SECRET of {tenant}".encode().ljust(32)).decode()
+
+
+def save_endpoint(tenant: str, url: str) -> None:
+    Path("tenants", tenant).write_text(f"{url}\n{secret(tenant)}\n", encoding="utf-8")
+
+
 class Endpoints(ThreadingHTTPServer):
-    """Has a path for each tenant. Bob's endpoint is unavailable at first."""
+    """Has a path for each tenant, and verifies every signature. Bob's endpoint is unavailable at first."""
 
     request_queue_size = 128
 
@@ -49,8 +58,7 @@ class Endpoints(ThreadingHTTPServer):
     def register(self, *tenants: str) -> None:
         Path("tenants").mkdir(exist_ok=True)
         for tenant in tenants:
-            url = f"http://127.0.0.1:{self.server_port}/{tenant}/SECRET-PATH?t=SECRET-TOKEN"
-            Path("tenants", tenant).write_text(url, encoding="utf-8")
+            save_endpoint(tenant, f"http://127.0.0.1:{self.server_port}/{tenant}/SECRET-PATH?t=SECRET-TOKEN")
 
 
 class Receiver(BaseHTTPRequestHandler):
@@ -58,9 +66,10 @@ class Receiver(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         tenant = self.path.split("/")[1]
-        body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        content = self.rfile.read(int(self.headers["Content-Length"]))
+        body = Webhook(secret(tenant)).verify(content, dict(self.headers))
         status = self.server.statuses[tenant]
-        self.server.keys[tenant].append(self.headers["Idempotency-Key"])
+        self.server.keys[tenant].append(self.headers["webhook-id"])
         if answer := self.server.answers.get(body["shipped"]):
             self.wfile.write(answer())
             return
@@ -128,6 +137,7 @@ def endpoints(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Endpo
     edit("sender.py", "maximum=900", "initial=0.02, maximum=0.02")
     # This has the same result as CREATE_AND_PUBLISH, without its three processes.
     Path("disk1").mkdir()
+    Path("gone").mkdir()
     Path("disk2/mirror").mkdir(parents=True)
     with journal.open(JOURNAL, create=True, mirror="disk2/mirror") as j:
         append(j, "bob", "order-1")
@@ -167,11 +177,49 @@ def test_dead_endpoint_stops_no_other_and_its_webhooks_survive_a_deleted_journal
 
 def test_endless_answer_is_retried_and_does_not_hold_up_the_shutdown(endpoints: Endpoints) -> None:
     endpoints.statuses["bob"] = HTTPStatus.PROCESSING
-    edit("deliveries.py", "timeout(10)", "timeout(0.5)")
+    edit("deliveries.py", "timeout(30)", "timeout(0.5)")
 
     with python("sender.py") as sender:
         wait_until(lambda: len(endpoints.keys["bob"]) > 1)
         stop(sender)
+
+
+def test_answer_after_twelve_seconds_gets_one_copy(endpoints: Endpoints) -> None:
+    def answer_slowly() -> bytes:
+        Path("answered").touch()
+        return response(200)
+
+    endpoints.answers["slow"] = answer_slowly
+    program = """
+import asyncio, os, time
+
+asyncio.BaseEventLoop.time = lambda loop: time.monotonic() + 12 * os.path.exists("answered")
+import sender
+"""
+
+    with python("-c", program) as sender, journal.open(JOURNAL) as j:
+        event = append(j, "ann", "slow")
+        wait_for_delivery(j, event)
+        stop(sender)
+
+        assert outcome(j, event) == ("accepted", 1)
+
+
+def test_endpoint_that_is_gone_gets_nothing_more_until_it_is_enabled(endpoints: Endpoints) -> None:
+    endpoints.statuses["bob"] = HTTPStatus.GONE
+
+    with python("sender.py") as sender, journal.open(JOURNAL) as j:
+        unsent = append(j, "bob", "order-3")
+        wait_for_delivery(j, unsent)
+        assert outcome(j, unsent) == ("failed", 1)
+        assert len(endpoints.keys["bob"]) == 1
+
+        endpoints.statuses["bob"] = HTTPStatus.OK
+        Path("gone/bob").unlink()
+        wait_for_delivery(j, append(j, "bob", "order-4"))
+        stop(sender)
+
+    assert [order for tenant, order in endpoints.accepted if tenant == "bob"] == ["order-4"]
 
 
 def test_sender_exits_if_a_consumer_ends(endpoints: Endpoints) -> None:
@@ -218,7 +266,7 @@ def test_old_webhooks_behind_a_poisoned_payload_are_sent(endpoints: Endpoints) -
 
 def test_tenant_loses_nothing_while_its_endpoint_is_being_deployed(endpoints: Endpoints) -> None:
     orders = [f"order-{number}" for number in range(10, 30)]
-    statuses = [404] * 20 + [400, 401, 402, 403, 405, 410]
+    statuses = [404] * 20 + [400, 401, 402, 403, 405]
 
     def reject() -> bytes:
         status = statuses.pop(0)
@@ -240,9 +288,9 @@ def test_tenant_loses_nothing_while_its_endpoint_is_being_deployed(endpoints: En
 def test_tenants_whose_name_servers_hang_block_no_other(endpoints: Endpoints, monkeypatch: pytest.MonkeyPatch) -> None:
     hanging = [f"firm{number}" for number in range(33)]  # asyncio's own executor never has more than 32 threads.
     for tenant in hanging:
-        Path("tenants", tenant).write_text(f"http://{tenant}.invalid/", encoding="utf-8")
+        save_endpoint(tenant, f"http://{tenant}.invalid/")
     edit("tenants/ann", "127.0.0.1", "localhost")
-    edit("deliveries.py", "timeout(10)", "timeout(3600)")
+    edit("deliveries.py", "timeout(30)", "timeout(3600)")
     endpoints.statuses["bob"] = HTTPStatus.OK
     monkeypatch.setenv("no_proxy", "*")
     program = """
@@ -307,7 +355,7 @@ def test_dead_tenant_is_given_up_and_resent_by_command(endpoints: Endpoints) -> 
 
 
 def test_malformed_or_missing_url_stops_no_other_tenant_and_needs_no_restart(endpoints: Endpoints) -> None:
-    Path("tenants/bob").write_text("htp:/[oops", encoding="utf-8")
+    save_endpoint("bob", "htp:/[oops")
     endpoints.statuses["bob"] = HTTPStatus.OK
 
     with python("sender.py") as sender, journal.open(JOURNAL) as j:
@@ -337,7 +385,7 @@ def test_live_tenants_are_served_for_forty_days_and_the_disk_is_flat_once_the_al
     edit("sender.py", "=MIRROR", "=MIRROR, clock=lambda: time.time_ns() + os.path.getsize('days') * 86_400 * 10**9")
     edit("sender.py", "= 24 * 3600", "= 0.2")
     edit("deliveries.py", "days=3", "days=100")  # The alarm has to come from the oldest event's wait.
-    edit("deliveries.py", "timeout(10)", "timeout(2 if tenant == 'hanging' else 10)")
+    edit("deliveries.py", "timeout(30)", "timeout(2 if tenant == 'hanging' else 30)")
     edit("sender.py", "initial=0.02, maximum=0.02", "initial=1, maximum=1")
 
     def now() -> int:
