@@ -1,5 +1,7 @@
-"""Run the guide to agents' tools with scripted models, in a plain loop and in the real LangGraph and Pydantic AI."""
+"""Run the guide to agents' tools with scripted models, in a plain loop and in the real frameworks."""
 
+import asyncio
+import json
 import signal
 import subprocess
 import sys
@@ -9,12 +11,22 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
+from uuid import uuid4
 
+import anthropic
+import httpx2
 import msgspec
 import pytest
 from langchain_core.messages import AIMessage
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.errors import GraphBubbleUp
+from mcp import Client, MCPError
+from mcp.server.mcpserver import MCPServer
+from mcp.types import INTERNAL_ERROR
+from pydantic_ai import Agent
+from pydantic_ai.mcp import MCPToolset
+from pydantic_ai.messages import ModelResponse, TextPart, ToolCallPart
+from pydantic_ai.models.function import FunctionModel
 
 import journal
 from journal.testing import FakeProvider
@@ -42,6 +54,23 @@ with journal.open("support.journal", create=True) as j, SqliteSaver.from_conn_st
     print(chat(build_graph(j, model, saver), "chat-1", "message-1", "Refund order 7."))
 """
 
+PYDANTIC_AI_SERVICE = """
+import asyncio, uuid
+from pydantic_ai import Agent
+from pydantic_ai.models.test import TestModel
+import journal
+from tools import refund_once
+
+agent = Agent(TestModel())  # It calls every tool.
+
+@agent.tool_plain
+def refund(order: int, cents: int) -> str:
+    return refund_once(j, ("refund", order), uuid.uuid4().hex, order, cents)
+
+with journal.open("support.journal") as j:
+    print(asyncio.run(agent.run("Refund my order.")).output)
+"""
+
 Policy = Callable[[list[str]], int | None]
 """Takes the texts of a conversation, and returns the cents to refund, or `None` to repeat the last text to the user."""
 Chat = Callable[[str, str], str]
@@ -66,7 +95,8 @@ def plain_chat(j: journal.Journal, policy: Policy) -> Chat:
 def langgraph_chat(j: journal.Journal, policy: Policy) -> Chat:
     def reply(messages: list[Any]) -> Any:
         if cents := policy([message.content for message in messages]):
-            return AIMessage("", tool_calls=[{"name": "refund", "args": {"order": 7, "cents": cents}, "id": "call-0"}])
+            call = {"name": "refund", "args": {"order": 7, "cents": cents}, "id": uuid4().hex}
+            return AIMessage("", tool_calls=[call])
         return AIMessage(messages[-1].content)
 
     model = Mock()
@@ -157,7 +187,11 @@ def test_uncertain_refund_blocks_the_conversation_until_it_is_resolved(j: journa
 
 @each_agent
 @pytest.mark.parametrize(
-    "cents, answer", [(500, "500 cents refunded."), (900, "Not sent. A different amount was already refunded.")]
+    "cents, answer",
+    [
+        (500, "Duplicate request. The first one was refunded."),
+        (900, "Not sent. A different amount was already refunded."),
+    ],
 )
 def test_second_refund_in_a_turn_is_not_sent(j: journal.Journal, new_chat: NewChat, cents: int, answer: str) -> None:
     chat = new_chat(j, Mock(side_effect=[500, cents, None]))
@@ -223,14 +257,156 @@ def test_release_with_other_keys_does_not_repeat_a_finished_turn(j: journal.Jour
 
 @needs_signals
 @pytest.mark.parametrize(
-    "arguments", [["-c", LANGGRAPH_SERVICE], ["with_pydantic_ai.py"]], ids=["langgraph", "pydantic-ai"]
+    "program, answer",
+    [(LANGGRAPH_SERVICE, "500 cents refunded."), (PYDANTIC_AI_SERVICE, "The first one was refunded.")],
+    ids=["langgraph", "pydantic-ai"],
 )
-def test_agent_refunds_once_after_a_kill(arguments: list[str]) -> None:
+def test_agent_refunds_once_after_a_kill(program: str, answer: str) -> None:
     journal.open("support.journal", create=True).close()
     die_after_first_delivery("tools.py")
-    command = [sys.executable, *arguments]
+    command = [sys.executable, "-c", program]
 
     assert subprocess.call(command) == -signal.SIGKILL
-    assert "cents refunded." in subprocess.check_output(command, text=True)
+    assert answer in subprocess.check_output(command, text=True)
 
+    assert count_refunds() == 1
+
+
+def claude(answer: Callable[[dict[str, Any]], httpx2.Response]) -> anthropic.Anthropic:
+    """Return the real SDK's client, whose requests go to a function instead of the network."""
+    transport = httpx2.MockTransport(lambda request: answer(json.loads(request.content)))
+    return anthropic.Anthropic(api_key="test", base_url="http://model", http_client=httpx2.Client(transport=transport))
+
+
+def reject_prompt(status: int) -> None:
+    error = {"type": "error", "error": {"type": "invalid_request_error", "message": "prompt is too long"}}
+    with claude(lambda _: httpx2.Response(status, json=error)) as client:
+        client.messages.create(model="test", max_tokens=1, messages=[])
+
+
+@each_agent
+@pytest.mark.parametrize("status", [400, 413])
+@pytest.mark.parametrize("length, refunds", [(200, 0), (90, 1)], ids=["at once", "after a refund"])
+def test_rejected_prompt_ends_its_turn_and_keeps_its_refunds(
+    j: journal.Journal, new_chat: NewChat, status: int, length: int, refunds: int
+) -> None:
+    prompts: list[list[str]] = []
+
+    def policy(texts: list[str]) -> int | None:
+        prompts.append(texts)
+        if len(prompts) == 1:
+            raise TimeoutError  # A rejection must be final even after an unknown outcome.
+        if len("".join(texts)) > 100:
+            reject_prompt(status)
+        return insist(texts)
+
+    chat = new_chat(j, policy)
+    text = "Refund order 7.".ljust(length, "!")
+    with pytest.raises(TimeoutError):
+        chat("message-1", text)
+
+    assert chat("message-1", text) == "I can't process that."
+    assert chat("message-2", "Thanks.") == "Thanks."
+    assert prompts[-1].count("500 cents refunded.") == count_refunds() == refunds
+
+
+def refund_tool(j: journal.Journal) -> Callable[[int, int], str]:
+    """Return a tool that allows one refund for each order, and whose first response from the bank gets lost."""
+    FakeProvider("bank.db").fail_next(TimeoutError)
+
+    def refund(order: int, cents: int) -> str:
+        """Refund an order."""
+        return str(import_module("tools").refund_once(j, ("refund", order), uuid4().hex, order, cents))
+
+    return refund
+
+
+def test_pydantic_ai_stops_at_an_unknown_outcome(j: journal.Journal) -> None:
+    with pytest.raises(journal.EffectUnresolvedError):
+        asyncio.run(Agent("test", tools=[refund_tool(j)]).run("Refund order 7."))
+
+
+@pytest.mark.parametrize("follows_guide", [True, False])
+def test_tool_runner_tells_the_model_unless_the_loop_stops(j: journal.Journal, follows_guide: bool) -> None:
+    heard = []
+
+    def answer(body: dict[str, Any]) -> httpx2.Response:
+        call = {"type": "tool_use", "id": "call-0", "name": "refund", "input": {"order": 7, "cents": 500}}
+        reply = {"content": [call], "stop_reason": "tool_use"}
+        if "tool_result" in json.dumps(body["messages"][-1]):
+            heard.extend(body["messages"][-1]["content"])
+            reply = {"content": [{"type": "text", "text": "Oh."}], "stop_reason": "end_turn"}
+        usage = {"input_tokens": 1, "output_tokens": 1}
+        return httpx2.Response(200, json={"id": "m", "type": "message", "role": "assistant", "usage": usage, **reply})
+
+    with claude(answer) as client:
+        runner = client.beta.messages.tool_runner(
+            model="test",
+            max_tokens=100,
+            max_iterations=3,
+            messages=[{"role": "user", "content": "Refund order 7."}],
+            tools=[anthropic.beta_tool(refund_tool(j))],
+        )
+        for _ in runner:
+            response: Any = runner.generate_tool_call_response()
+            if follows_guide and response and any(result.get("is_error") for result in response["content"]):
+                break
+
+    assert ["EffectUnresolvedError" in result["content"] for result in heard] == ([] if follows_guide else [True])
+    assert count_refunds() == 1
+
+
+@pytest.mark.parametrize("raises_mcp_error", [True, False])
+def test_mcp_server_returns_an_error_result_unless_the_tool_raises_mcp_error(
+    j: journal.Journal, raises_mcp_error: bool
+) -> None:
+    async def call() -> Any:
+        async with Client(mcp_server(j, raises_mcp_error)) as client:
+            try:
+                return await client.call_tool("refund", {"order": 7, "cents": 500})
+            except MCPError:
+                return None
+
+    result = asyncio.run(call())
+
+    assert result is None if raises_mcp_error else result.is_error
+
+
+def mcp_server(j: journal.Journal, raises_mcp_error: bool) -> MCPServer:
+    server = MCPServer("support")
+    tool = refund_tool(j)
+
+    @server.tool()
+    def refund(order: int, cents: int) -> str:
+        try:
+            return tool(order, cents)
+        except Exception as error:
+            if raises_mcp_error:
+                raise MCPError(INTERNAL_ERROR, "the outcome is unknown") from error
+            raise
+
+    return server
+
+
+def insistent_model(messages: list[Any], _info: object) -> ModelResponse:
+    """Ask for the refund until the tool has confirmed it, and then repeat that answer."""
+    last = messages[-1].parts[-1]
+    if "refunded" in str(last.content):
+        return ModelResponse([TextPart(str(last.content))])
+    return ModelResponse([ToolCallPart("refund", {"order": 7, "cents": 500})])
+
+
+def test_mcp_client_that_follows_the_guide_stops(j: journal.Journal) -> None:
+    tools = MCPToolset(mcp_server(j, raises_mcp_error=True), tool_error_behavior="error")
+
+    with pytest.raises(MCPError, match="the outcome is unknown"):
+        asyncio.run(Agent(FunctionModel(insistent_model), toolsets=[tools]).run("Refund order 7."))
+
+
+def test_mcp_client_that_tells_the_model_refunds_once_with_a_key_for_the_order(j: journal.Journal) -> None:
+    tools = MCPToolset(mcp_server(j, raises_mcp_error=True))
+
+    result = asyncio.run(Agent(FunctionModel(insistent_model), toolsets=[tools]).run("Refund order 7."))
+
+    assert "Duplicate request. The first one was refunded." in result.output
     assert count_refunds() == 1
