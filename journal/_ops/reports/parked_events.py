@@ -22,7 +22,7 @@ from journal.values.problems import Problem, Remedy
 
 _PROBLEMS: Final = {
     "park": ("parked", "An event is parked"),
-    "retry": ("queued", "The retry of a parked event is queued"),
+    "retry": ("queued", "An event is queued to run again"),
     "failed": ("retry-failed", "The retry of a parked event has failed"),
 }
 """The reason and the summary for each last action."""

@@ -257,7 +257,7 @@ def test_cursor_of_recover_offers_a_park_and_promises_no_retry(page: Page, tmp_p
         expect(remedy(page, "retry_consumer")).to_have_count(0)
         apply(page, "park_event", "was parked")
         apply(page, "retry_consumer", "will try again")
-        expect(page.locator("#problems")).to_contain_text("The retry of a parked event is queued")
+        expect(page.locator("#problems")).to_contain_text("An event is queued to run again")
     receipts.recover()
     assert receipts.done == [*SHIPPED]
 
