@@ -21,6 +21,7 @@ from pathlib import Path
 
 import pytest
 
+import journal
 from tests.integration.docs.cron.jobs import Row, write_rows
 from tests.integration.docs.cron.providers import Bank, MailServer
 from tests.integration.docs.pages import COMMAND_SECONDS_MAX, edit
@@ -174,6 +175,8 @@ class Nights:
                 assert key[0] == "mail"
                 is_missing = item["stream"] in self.unfinished(script)
                 outcome = ["--not-performed"] if is_missing else ["--accepted", '"sent"']
+                with journal.open(self.locations[script], readonly=True) as j:
+                    outcome += ["--at", str(j.get_effect(key).position)]  # It may have been resent and killed again.
                 resolved = cli.run("resolve", self.locations[script], json.dumps(key), *outcome, "--reason", "log")
                 assert resolved.exit_code == 0
 
