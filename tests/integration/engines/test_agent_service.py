@@ -111,6 +111,18 @@ def test_every_history_ends_and_agrees_with_the_providers(runs: Any, approves: b
     assert approves or "refunded" not in endings
 
 
+def test_rejection_that_is_not_a_listed_decline_is_retried_without_being_in_doubt(runs: Any) -> None:
+    async def reject() -> None:
+        client = httpx.AsyncClient(transport=httpx.MockTransport(lambda _: httpx.Response(413, text="<html>")))
+        async with journal.open_async(":memory:", state=runs.state) as j:
+            await runs.change(j, RUN, "working", prompt="Help", cents=CENTS)
+            await j.recover("runs", intents=partial(runs.steps, j, client))
+            record = await j.get_effect((RUN, "model"))
+        assert (record.phase, record.reason) == ("failed", "not-performed")
+
+    asyncio.run(reject())
+
+
 def test_late_approval_is_refused_although_no_consumer_has_fired_the_deadline(runs: Any) -> None:
     async def approve_late() -> None:
         clock = ManualClock()
