@@ -70,7 +70,6 @@ plugins:
           - index.md: The problem that the library solves, and a quick start
           - guides/service.md: A production service to copy
           - start/tutorial.md
-      - start/scripts.md
           - start/*.md
           - guides/*.md
           - examples/*.md
@@ -103,6 +102,7 @@ nav:
   - Getting started:
       - Overview: index.md  # looks.py makes this page from the README.
       - start/tutorial.md
+      - start/scripts.md
       - start/concepts.md
       - start/comparison.md
       - guides/service.md
