@@ -110,7 +110,7 @@ def test_wrong_argument_type_error_includes_value(j: Journal, method: str, name:
 
 
 @pytest.mark.parametrize(
-    "option", [name for name in inspect.signature(journal.open).parameters if name not in ("path", "_map_size")]
+    "option", [name for name in inspect.signature(journal.open).parameters if name != "path" and name[0] != "_"]
 )
 @pytest.mark.lmdb
 def test_wrong_option_type_error_includes_name_and_value(

@@ -2,14 +2,17 @@
 
 from datetime import timedelta
 
-import httpx
 import pytest
 
 from journal import Intent
-from journal.contrib import http
 from tests.support.stubs import Crash
 
-BAD_REQUEST = http.Rejected("400", request=httpx.Request("POST", "http://model"), response=httpx.Response(400))
+
+class Rejected(Exception):
+    pass
+
+
+BAD_REQUEST = Rejected("400")
 
 
 class Agent:
@@ -37,7 +40,7 @@ class Agent:
             self.ask,
             idempotent="forever",
             on_uncertain="continue",
-            permanent=http.Rejected,
+            permanent=Rejected,
             give_up_if=lambda: self.is_cancelled,
             on_permanent_failure=end,
             grace=0,
@@ -73,7 +76,7 @@ def test_handler_runs_once_if_a_question_fails_after_a_timeout(j, is_cancelled, 
 @pytest.mark.parametrize("idempotent", [False, timedelta(hours=23)])
 def test_effect_that_cannot_always_be_repeated_may_not_have_both_options(j, idempotent):
     j.append("run-1", "hello", op_id="message")
-    options = {"on_uncertain": "continue", "permanent": http.Rejected, "on_permanent_failure": lambda _error: []}
+    options = {"on_uncertain": "continue", "permanent": Rejected, "on_permanent_failure": lambda _error: []}
 
     with pytest.raises(ValueError, match="pass idempotent='forever'"):
         j.recover(0, intents=lambda _: [Intent("ask", list, idempotent=idempotent, **options)])
