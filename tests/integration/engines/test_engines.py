@@ -222,8 +222,8 @@ def test_consumers_divided_by_hash_lose_events_when_their_number_changes(j: jour
     def share(index: int, count: int, event: journal.Committed) -> Iterator[journal.Intent]:
         if int(event.stream) % count == index:
             send = partial(mailer.deliver, event.stream)
-            # The request lets a consumer reuse the mails that another one has sent.
-            yield journal.Intent(event.effect_key("mail"), send, idempotent=False, request=event.stream)
+            # Sharing lets a consumer reuse the mails that another one has sent.
+            yield journal.Intent(event.effect_key("mail"), send, idempotent=False, shared=True)
 
     for stream in "012345":
         j.append(stream, "paid", op_id="paid")
