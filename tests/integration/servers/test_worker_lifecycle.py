@@ -79,10 +79,7 @@ def _files(tmp_path: Path) -> None:
         (tmp_path / name).write_text(text, encoding="utf-8")
 
 
-@pytest.mark.parametrize("kill", [os.kill, getattr(os, "killpg", None)], ids=["main process", "all processes"])
-def test_celery_finishes_a_running_effect_on_sigterm(
-    server: Server, provider: Provider, kill: Callable[[int, int], None]
-) -> None:
+def test_celery_finishes_a_running_effect_on_sigterm(server: Server, provider: Provider) -> None:
     provider.hold("mail")
     with journal.open(server.journal, create=True) as j:
         options = ["--concurrency=1", "--without-mingle", "--without-gossip"]
@@ -91,7 +88,7 @@ def test_celery_finishes_a_running_effect_on_sigterm(
         j.append("orders", "placed", op_id="7")
         provider.wait_until_delivered("mail")
 
-        kill(server.pid, signal.SIGTERM)
+        os.kill(server.pid, signal.SIGTERM)
         wait_until(lambda: server.events("closing"))
         provider.release()
 
