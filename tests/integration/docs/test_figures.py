@@ -65,6 +65,8 @@ def test_each_saved_result_names_a_commit() -> None:
         ("overview", "An ordered backlog", (0, 1, 2, 5)),
         ("overview", "Equal work", (0, 1, 4, 5)),
         ("overview", "The cost of logging", (0, 3)),
+        ("throughput/rows", "Rows per second", (0, 1, 2, 3)),
+        ("throughput/rows", "Milliseconds for", (0, 1, 2, 3)),
         ("throughput/flush", "on a slow disk", (0, 1, 2, 3, 4, 5)),
     ],
 )
