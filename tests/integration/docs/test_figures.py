@@ -112,10 +112,9 @@ def test_latency_beside_failing_tenants_matches() -> None:
 
 def test_latency_during_an_outage_matches() -> None:
     rows = saved("latency/outage", "An outage of payments")
-    cases = zip(rows[0::3], rows[1::3], rows[2::3], strict=True)
 
-    expected = [[named[0], *named[3:6], unnamed[3], dbos[3], dbos[5]] for named, unnamed, dbos in cases]
-    assert expected in quoted_tables()
+    assert select([row for row in rows if row[1] == "journal"], 0, 3, 4, 5, 6) in quoted_tables()
+    assert select([row for row in rows if row[1] != "journal"], 1, 3, 4, 5, 6) in quoted_tables()
 
 
 def test_latency_beside_slow_effects_matches() -> None:
