@@ -332,12 +332,12 @@ def test_polls_that_are_due_alternate_with_new_events() -> None:
     assert consumer.start() == [5, 1, 6, 2]
 
 
-def test_retries_and_new_events_take_turns() -> None:
+def test_one_retry_starts_before_the_new_events_and_the_others_after_them() -> None:
     consumer = Consumer(8)
     consumer.restart_behind(3)
     consumer.add("ann", "bob")
 
-    assert consumer.start() == [1, 4, 3, 5, 2]
+    assert consumer.start() == [1, 4, 5, 3, 2]
 
 
 def test_retries_that_keep_failing_start_a_second_apart_until_one_succeeds() -> None:
