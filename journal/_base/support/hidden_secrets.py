@@ -25,9 +25,7 @@ def hiding() -> contextlib.AbstractContextManager[None]:
 
     An exception that leaves the block keeps them for `error_text`, because another thread may log it much later.
     """
-    if is_hiding():
-        return contextlib.nullcontext()
-    return _Secrets()
+    return _Secrets() if _secrets.get() is None else contextlib.nullcontext()
 
 
 class _Secrets(set[str]):

@@ -68,14 +68,9 @@ class Driver(msgspec.Struct, eq=False):
             attempt = outer.attempt
         return CallScope(calls, attempt, replayed_by)
 
-    @context_manager
-    def consumer_call(self) -> Iterator[None]:
-        """Surround a function of a consumer, in the function's thread or task."""
-        try:
-            yield
-        except asyncio.CancelledError as error:
-            if self.is_stopping():
-                raise
+    def fail_if_own_cancellation(self, error: asyncio.CancelledError) -> None:
+        """Raise an ordinary failure if a consumer's function was cancelled, although the consumer isn't stopping."""
+        if self.is_consumer and not self.is_stopping():
             # Unlike the class of asyncio, this one is an `Exception`.
             raise futures.CancelledError("the function awaited something that was cancelled") from error
 

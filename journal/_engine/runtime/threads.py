@@ -52,10 +52,13 @@ class LoopWakeup:
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._event = asyncio.Event()
+        self._is_set = False
 
     def set(self) -> None:
-        """Wake the task."""
-        call_on_loop(self._loop, self._event.set)
+        """Wake the task. Only the first call has to wake the loop, which takes a system call."""
+        if not self._is_set:
+            call_on_loop(self._loop, self._event.set)
+            self._is_set = True
 
     async def wait(self, seconds: float | None = None) -> bool:
         """Return whether the flag was set in time."""
