@@ -68,13 +68,17 @@ class Trial:
         async with entered(open_journal(self.location, events=self.model.order, create=True, **options)) as j:
             yield j
 
+    def effect(self, run: Callable[[], Any]) -> Callable[[], Any]:
+        """Return an instant function as an effect, which is `async def` for an `AsyncJournal`."""
+
+        async def run_async() -> Any:
+            return run()
+
+        return run_async if self.interface == ASYNC else run
+
     def returning(self, value: Any) -> Callable[[], Any]:
-        """Return an instant effect, which is `async def` for an `AsyncJournal`."""
-
-        async def effect() -> Any:
-            return value
-
-        return effect if self.interface == ASYNC else lambda: value
+        """Return an effect that only returns a value."""
+        return self.effect(lambda: value)
 
 
 async def done(result: Any) -> Any:

@@ -12,7 +12,7 @@ from journal.contrib import sql
 from journal.testing import ManualClock
 from tests.support import postgres
 
-_WAIT_SECONDS = 120
+WAIT_SECONDS = 120
 
 
 def by_event(run: Callable[[], Any], event: journal.Committed, action: str = "mail") -> list[journal.Intent]:
@@ -65,7 +65,7 @@ async def _consume(trial: Trial, j: Any, position: int) -> None:
         intents = partial(by_event, trial.returning("sent"), action=name)
         with trial.timed("Consumers", f"A backlog, `concurrency={concurrency}`"):
             async with entered(j.consumer(name, intents=intents, start="beginning", concurrency=concurrency)):
-                await done(j.wait_for_cursor(name, position, timeout=_WAIT_SECONDS))
+                await done(j.wait_for_cursor(name, position, timeout=WAIT_SECONDS))
 
     totals = Totals(trial.location if trial.location.startswith("postgresql:") else str(trial.directory))
     model = sql.ReadModel(
@@ -73,7 +73,7 @@ async def _consume(trial: Trial, j: Any, position: int) -> None:
     )
     with trial.timed("Read models", "A backlog"):
         async with entered(model.running(j)):
-            await done(j.wait_for_cursor("totals", position, timeout=_WAIT_SECONDS))
+            await done(j.wait_for_cursor("totals", position, timeout=WAIT_SECONDS))
     expect("events in the read model", totals.count(), trial.size)
 
 
@@ -102,6 +102,10 @@ async def _use_outbox(trial: Trial, j: Any) -> None:
             for stream, op_id, order in operations:
                 await done(j.enqueue(connection, stream, order, op_id=op_id))
             await done(connection.commit())
+    visits = trial.inputs.operations(trial.size // 5, "visit-")
+    with trial.timed("The outbox", "`append`, beside the entries of other streams"):
+        for stream, op_id, order in visits:
+            await done(j.append(stream, order, op_id=op_id))
     with trial.timed("The outbox", "`drain`"):
         count = await done(j.drain())
     expect("drained entries", count, trial.size)
