@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from journal import Accepted, Committed, Intent, Journal
-from journal._engine.consumers.events.unfinished_effects import RetriedEffects
+from journal._engine.consumers.events.unfinished_index import SharedIndex
 from journal._engine.runtime.paths import import_postgres
 from recovery.halts import Halts
 from tests.faults.postgres.audit import Open, Restore
@@ -176,7 +176,7 @@ def test_retry_finds_an_orphan_whose_outcome_a_failover_has_lost(
     concurrency: int,
 ) -> None:
     # The gap in the log after a failover would also make the consumer forget what it knows about unfinished effects.
-    monkeypatch.setattr(RetriedEffects, "_expires_at", property(lambda _: math.inf, lambda *_: None))
+    monkeypatch.setattr(SharedIndex, "_expires_at", property(lambda _: math.inf, lambda *_: None))
     signed: dict[str, Any] = {"actor": "eve", "reason": "test"}
 
     def lose_reply() -> None:
