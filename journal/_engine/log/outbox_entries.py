@@ -1,7 +1,7 @@
 """Checks of an outbox entry, which is hostile input: the role that inserted it need not have used this library.
 
 An entry is *malformed* if the library cannot have written it. `entry_of` finds that out from the row alone, and is the
-only way to decode one. So the code that lists, counts or drains entries sees no field that is outside its limits.
+only way to get an `OutboxRow`. So the code that lists, counts or drains entries sees no field outside its limits.
 """
 
 from __future__ import annotations
@@ -53,6 +53,14 @@ def entry_of(row: storage.Row[None]) -> OutboxRow:
         return _as_malformed(entry, str(error))
     # A local journal does not read back the spaces around a payload, so its digest would not match.
     return replace(entry, payload=entry.payload.strip())
+
+
+def claimed_stream(row: storage.Row[None]) -> str:
+    """Return an entry's stream without checking the entry, which is much faster. Only use it for comparisons."""
+    try:
+        return storage.decode_row(row, OutboxRow).stream
+    except CorruptRecordError:
+        return ""
 
 
 def is_malformed(entry: OutboxRow) -> bool:

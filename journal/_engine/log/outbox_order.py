@@ -13,7 +13,7 @@ from journal._engine.log.schemas import Schema
 
 WAITING: Final = (UNCHECKED, REFUSED)
 """The range of keys that holds the waiting entries."""
-_SEARCH_ROWS: Final = 4096
+SEARCH_ROWS: Final = 4096
 """A search keeps few of the rows that it reads, so large pages cost little memory and save round trips."""
 
 Entries = list[tuple[bytes, OutboxRow]]
@@ -35,9 +35,9 @@ def split_at_unknown_types(schema: Schema, entries: Entries) -> tuple[Entries, E
 
 def read_waiting(reader: storage.Reader, streams: Collection[str] | None = None) -> Entries:
     """Return the waiting entries of some streams, or of all, in the order in which they have to be appended."""
-    page = reader.scan(*WAITING, _SEARCH_ROWS)
+    page = reader.scan(*WAITING, SEARCH_ROWS)
     if isinstance(page, storage.LastPage):
-        return _select(page, streams)
+        return select(page, streams)
 
     # Pages come from different snapshots. A transaction with two entries can commit after we have passed the first
     # one's ID, and we would append only the second. Read again until no further entry appears among these IDs.
@@ -52,13 +52,14 @@ def read_waiting(reader: storage.Reader, streams: Collection[str] | None = None)
 
 def _read_pages(reader: storage.Reader, streams: Collection[str] | None) -> Entries:
     # Read `OUTBOX` first. In the other order, another handle could defer an entry in between, and we would miss it.
-    newer = _select(storage.scan_range(reader, OUTBOX, REFUSED, _SEARCH_ROWS), streams)
-    return _select(storage.scan_range(reader, UNCHECKED, OUTBOX, _SEARCH_ROWS), streams) + newer
+    newer = select(storage.scan_range(reader, OUTBOX, REFUSED, SEARCH_ROWS), streams)
+    return select(storage.scan_range(reader, UNCHECKED, OUTBOX, SEARCH_ROWS), streams) + newer
 
 
-def _select(rows: Iterable[storage.Row[None]], streams: Collection[str] | None) -> Entries:
+def select(rows: Iterable[storage.Row[None]], streams: Collection[str] | None) -> Entries:
+    """Decode the entries of some streams, or of all."""
     if streams is None:
         return [(row.key, entry_of(row)) for row in storage.checked(rows)]
     names = [stream.encode() for stream in streams]  # Searching for these is much faster than checking each entry.
-    likely = _select((row for row in storage.checked(rows) if any(map(row.value.__contains__, names))), None)
+    likely = select((row for row in storage.checked(rows) if any(map(row.value.__contains__, names))), None)
     return [(key, entry) for key, entry in likely if entry.stream in streams and not entry.reason]

@@ -202,7 +202,7 @@ def test_discarding_an_unknown_type_unblocks_its_stream(enqueue, open_journal, e
 
 
 def test_more_than_a_page_of_blocked_entries_does_not_block_other_streams(enqueue, open_journal, monkeypatch):
-    monkeypatch.setattr(outbox_order, "_SEARCH_ROWS", 100)
+    monkeypatch.setattr(outbox_order, "SEARCH_ROWS", 100)
     old = open_journal(OLD)
     notes = {f"note{number}": Noted() for number in range(300)}
     enqueue("order-1", withdrawn=Withdrawn(), **notes)
