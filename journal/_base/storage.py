@@ -370,6 +370,14 @@ class Store(Reader, Protocol):
         """
         return self
 
+    def for_report(self) -> Store:
+        """Return a view of the store for one report, in which a remote store doesn't repeat a read.
+
+        Its results never go back in time, but they may be as old as its latest round trip. Use it in one thread, and
+        don't use it to write or to wait for a change.
+        """
+        return self
+
     def may_be_last_writer(self) -> bool:
         """Return whether the latest commit that this handle has seen is probably its own. This is only a hint."""
         return False
@@ -455,6 +463,14 @@ class BatchReader(ABC):
     @abstractmethod
     def prefetch(self, functions: Sequence[Callable[[Reader], Any]]) -> Reader:
         """Send the first read of each function, and return a reader that knows their results."""
+
+
+class ReportReader(BatchReader):
+    """A `BatchReader` that remembers its results. Use it through `Store.for_report` and `read_each`."""
+
+    @abstractmethod
+    def rehearse(self, functions: Sequence[Callable[[Any], object]]) -> None:
+        """Read what some functions will need. Their first reads share a round trip, then their second, and so on."""
 
 
 def read_together(reader: Reader, *functions: Callable[[Reader], Any]) -> list[Any]:

@@ -6,6 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable
 from typing import Final
 
+from journal._base.storage import Store
 from journal._ops.reports import overview
 from journal._ops.reports.depth import THOROUGH
 from journal.admin import Admin, CursorStatus, Problem, Status
@@ -13,10 +14,13 @@ from journal.admin import Admin, CursorStatus, Problem, Status
 _ALIKE_MAX: Final = 5
 
 
-def read_status(admin: Admin) -> Status:
-    """Return the status that `journal status` shows, which describes more things than `Admin.status` does."""
+def read_status(admin: Admin, store: Store | None = None) -> Status:
+    """Return the status that `journal status` shows, which describes more things than `Admin.status` does.
+
+    Pass a `store` from `for_report` to share its reads with the rest of a page.
+    """
     ctx = admin._ctx  # noqa: SLF001 - no public call takes a depth
-    return overview.status(ctx.store, ctx.now(), ctx.action_indexes, depth=THOROUGH)
+    return overview.status(store or ctx.store, ctx.now(), ctx.action_indexes, depth=THOROUGH)
 
 
 def varied(problems: Iterable[Problem]) -> list[Problem]:

@@ -15,5 +15,6 @@ A commit takes these steps:
 5. A last transaction, the *barrier*, waits for the disk.
 
 While one read is on its way, `shared_reads` collects the queries of other threads for the next request. Reads that wait
-for durability use one connection, and those that only choose a write use another.
+for durability use one connection, and those that only choose a write use another. `report_reads` keeps an
+operator's report from sending the same query twice.
 """

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from itertools import islice
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from journal._base import storage as store
 from journal._base.storage import Reader, Row, SpaceClass, Write
@@ -12,8 +13,12 @@ from journal._base.support.generics import T
 
 KEYS_PER_READ: Final = 2_048
 """Bounds the size of one reply from a remote store."""
+_ITEMS_PER_READ: Final = 32
+"""The items whose reads `read_each` sends together. Each of them can add a large record to the reply."""
 _NO_POSITION: Final = 1 << 62
 """A guard that no row matches."""
+
+_Item = TypeVar("_Item")
 
 
 def pages(items: Iterable[T], size: int = store.PAGE_RECORDS) -> Iterator[list[T]]:
@@ -29,6 +34,27 @@ def get_all(reader: Reader, wanted: Iterable[bytes]) -> dict[bytes, Row[Any] | N
     for page in pages(dict.fromkeys(wanted), KEYS_PER_READ):
         found.update(zip(page, reader.get(page), strict=True))
     return found
+
+
+def read_each(reader: Reader, read: Callable[[Any, _Item], T], items: Iterable[_Item]) -> Iterator[T]:
+    """Yield `read(reader, item)` for each item. If `reader` is from `Store.for_report`, the calls share round trips.
+
+    `read` may be interrupted at any read and called again, so it must use the reader that it is given, and only read.
+    """
+    for page in pages(items, _ITEMS_PER_READ):
+        rehearse(reader, read, page)
+        yield from (read(reader, item) for item in page)
+
+
+def rehearse(reader: Reader, read: Callable[[Any, _Item], object], items: Iterable[_Item]) -> None:
+    """Prepare a report's reader for the calls that `read_each` would make. Any other reader is left alone."""
+
+    def read_item(item: _Item, each: Reader) -> object:
+        return read(each, item)
+
+    if isinstance(reader, store.ReportReader):
+        for page in pages(items, _ITEMS_PER_READ):
+            reader.rehearse([partial(read_item, item) for item in page])
 
 
 def all_rows(reader: Reader, prefix: bytes) -> list[Row[Any]]:

@@ -15,12 +15,14 @@ from journal._base import storage
 from journal._base.codec.keys import decode_key, encode_key
 from journal._base.format import records
 from journal._base.format.tables import CURSORS
+from journal._base.primitives.rows import rehearse
 from journal._base.support.redaction import split_error
 from journal._base.support.times import to_due_datetime
 from journal._engine.consumers.progress import delays
 from journal._engine.consumers.progress.ownership import live_owner
 from journal._engine.effects import ledger
 from journal._engine.log import cursors
+from journal._ops.reports.causes import cause_of
 from journal._ops.reports.cursor_facts import STUCK_SECONDS, WAITING_NANOSECONDS_MAX, CursorFacts, CursorSurvey
 from journal._ops.reports.failure_causes import with_cause
 from journal._ops.reports.waiting import LISTED_MAX
@@ -165,6 +167,7 @@ def _waiting_failures(facts: CursorFacts) -> Iterator[FailedEvent]:
     is_cut = selection.stream is None and waiting.blocked > len(rows | waiting.first_failures)
     unkeyed = filter(waiting.is_waiting, filter(None, [waiting.saved.first_unkeyed]))
 
+    rehearse(facts.store, _read_cause, [row.failure.key for row in rows.values() if row.failure.key])
     for event in facts.read_events({*rows, *unkeyed}):
         if not selection.includes(event.stream):
             continue
@@ -189,6 +192,12 @@ def _waiting_failures(facts: CursorFacts) -> Iterator[FailedEvent]:
             blocks_others=event.position == waiting.saved.first_unordered or waiting.fills_limit(row),
         )
         yield _describe(facts, problem, row.failure, row)
+
+
+def _read_cause(reader: storage.Reader, key: bytes) -> None:
+    """Make the reads with which `_describe` finds an effect and its error."""
+    if state := ledger.read_effect(reader, key):
+        cause_of(reader, state, is_running=False)
 
 
 def _select_rows(facts: CursorFacts) -> dict[int, records.FailedRow]:

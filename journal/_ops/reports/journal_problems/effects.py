@@ -60,8 +60,7 @@ def _describe_uncertain(survey: Survey, states: list[ledger.State], *, is_contin
     urgent = {state.position for state in states if not is_continued or state.record.consumer in survey.scripts}
     through = max((state.position for state in states), default=0)
     groups: defaultdict[object, list[EffectDetail]] = defaultdict(list)
-    for state in grouped.values():
-        effect = details.effect_detail(survey.store, state, survey.indexes)
+    for effect in details.effect_details(survey.store, grouped.values(), survey.indexes):
         groups[effect.record.key if _needs_own_resolution(effect) else (None, effect.group)].append(effect)
 
     for effects in groups.values():
