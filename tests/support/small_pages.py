@@ -16,6 +16,7 @@ NAMES = list("abcdefgh")
 
 CONSTANTS = (
     "BATCH_ROWS_MAX",
+    "BATCH_WRITES_MAX",
     "DROP_RECORDS_MAX",
     "KEYS_PER_READ",
     "PAGE_RECORDS",

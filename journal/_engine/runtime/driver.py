@@ -100,7 +100,8 @@ class Driver(msgspec.Struct, eq=False):
     def log_result(self, write: Pending) -> None:
         """Log the records of a write that has ended, or its storage failure."""
         if isinstance(write.result, Receipt):
-            self.handle.log.committed(write.result, None, self.trace_ids)
+            elapsed, self.elapsed = self.elapsed, None
+            self.handle.log.committed(write.result, elapsed, self.trace_ids)
         elif isinstance(write.result, BaseException):
             self.handle.log.failed(write.result)
 

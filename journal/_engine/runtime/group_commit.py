@@ -34,7 +34,7 @@ from journal._base.support.generics import T
 from journal._engine.runtime.threads import ThreadCall, ThreadPool, Wakeup, call_on_loop
 from journal.errors import JournalBusyError, JournalError
 
-_BATCH_WRITES_MAX: Final = 1_024
+BATCH_WRITES_MAX: Final = 1_024
 """A batch takes no more callers once it has this many writes, which bounds how long its first caller waits."""
 
 
@@ -189,7 +189,7 @@ class GroupCommit:
             # decision, the exception would become the decision's result and reach the wrong caller.
             is_main = len(self._queue) > 1 and threading.current_thread() is threading.main_thread()
             for waiter in self._queue:
-                if waiter is own or len(batch) < _BATCH_WRITES_MAX:
+                if waiter is own or len(batch) < BATCH_WRITES_MAX:
                     for write in waiter.writes:
                         if write.result is None:
                             if is_main and waiter is not own and type(write.request) is Decision:
@@ -266,7 +266,7 @@ class LoopCommits:
         return future
 
     def _start(self) -> None:
-        writes, self._queued = self._queued[:_BATCH_WRITES_MAX], self._queued[_BATCH_WRITES_MAX:]
+        writes, self._queued = self._queued[:BATCH_WRITES_MAX], self._queued[BATCH_WRITES_MAX:]
         self._is_active = bool(writes)
         if writes:
             on_done = partial(call_on_loop, self.loop, self._complete, writes)

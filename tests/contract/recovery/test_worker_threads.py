@@ -1,0 +1,197 @@
+"""How the events of a concurrent walk share threads and commits, without blocking or repeating each other."""
+
+import contextvars
+import itertools
+import sqlite3
+import subprocess
+import sys
+import threading
+from collections import defaultdict
+from contextlib import closing
+
+import pytest
+
+import journal
+from journal import Intent
+from tests.support.platforms import needs_fork
+from tests.support.stubs import RecordingLogger, Stub
+from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_until
+
+EVENTS = 16
+request_id = contextvars.ContextVar("request_id", default=None)
+
+
+def opened(logger=None):
+    j = journal.open(":memory:", logger=logger or RecordingLogger())
+    for number in range(EVENTS):
+        j.append(f"order-{number}", number, op_id="placed", metadata={"correlation_id": f"trace-{number}"})
+    return j
+
+
+def recover(j, intents):
+    """Recover all events at once. The first commit waits until they have all started, so that they share the next."""
+    asked, group = [], j._handle.group
+    commit = group.commit
+
+    def commit_late(*arguments):
+        wait_until(lambda: len(asked) == EVENTS)
+        commit(*arguments)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(group, "commit", commit_late)
+        return j.recover(0, intents=lambda event: asked.append(event) or intents(event), concurrency=EVENTS)
+
+
+def count_accepted(j):
+    return sum(effect.phase == "accepted" for effect in j.effects())
+
+
+def test_line_has_its_own_context_and_precedes_its_effect():
+    lines = defaultdict(list)
+
+    def note(line):
+        if line.event.startswith("effect_"):
+            is_timed = "elapsed_ms" in line.values
+            lines[line.values["correlation_id"]].append((line.event, request_id.get(), is_timed))
+
+    def send(number):
+        lines[f"trace-{number}"].append("sent")
+        request_id.set(number)
+
+    with opened(RecordingLogger(note)) as j:
+        token = request_id.set("caller")
+        recover(j, lambda event: [Intent(("send", event.data), lambda: send(event.data))])
+        request_id.reset(token)
+
+    assert lines == {
+        f"trace-{number}": [("effect_intended", "caller", False), "sent", ("effect_accepted", number, True)]
+        for number in range(EVENTS)
+    }
+
+
+@pytest.mark.parametrize("form", ["list", "generator"])
+def test_functions_of_one_event_can_share_a_connection_to_sqlite(form):
+    barrier = threading.Barrier(EVENTS)  # Each event needs a thread of its own to pass this.
+
+    def query(connection):
+        barrier.wait(TIMEOUT_SECONDS)
+        connection.execute("SELECT 1")
+
+    def as_list(event):
+        connections = []
+        return [
+            Intent(event.effect_key("open"), lambda: connections.append(sqlite3.connect(":memory:"))),
+            Intent(event.effect_key("query"), lambda: query(connections[0])),
+            Intent(event.effect_key("close"), lambda: sqlite3.Connection.close(connections[0])),
+        ]
+
+    def as_generator(event):
+        with closing(sqlite3.connect(":memory:")) as connection:
+            for number in range(3):
+                yield Intent(event.effect_key(f"query-{number}"), lambda: query(connection))
+
+    with opened() as j:
+        settled = recover(j, as_list if form == "list" else as_generator)
+
+    assert (settled.stopped, settled.ran) == (None, 3 * EVENTS)
+
+
+def test_events_with_a_shared_key_wait_for_its_one_run():
+    sent = []
+    with opened() as j:
+        settled = recover(j, lambda e: [Intent(("mail", e.data // 2), lambda: sent.append(e.data // 2), shared=True)])
+
+    assert settled.stopped is None
+    assert sorted(sent) == list(range(EVENTS // 2))
+
+
+def test_blocked_logger_does_not_keep_other_outcomes_from_being_committed():
+    send, write_line, is_first = BlockingStub(), BlockingStub(), itertools.chain([True], itertools.repeat(False))
+    everyone = threading.Barrier(EVENTS)
+
+    def note(line):
+        if line.event == "effect_accepted" and next(is_first):
+            write_line()
+
+    def run(number):
+        everyone.wait(TIMEOUT_SECONDS)
+        return send() if number else "proof"
+
+    with opened(RecordingLogger(note)) as j:
+        call = BackgroundCall(lambda: recover(j, lambda e: [Intent(("send", e.data), lambda: run(e.data))]))
+        write_line.wait_until_entered()
+        send.open()
+        wait_until(lambda: count_accepted(j) == EVENTS)
+        write_line.open()
+
+        assert call.result().ran == EVENTS
+
+
+def test_walk_that_runs_out_of_threads_saves_its_outcomes_and_goes_on_once_it_has_more(monkeypatch):
+    hang, is_exhausted = BlockingStub(), threading.Event()
+    runs = [Stub("proof")] * 8 + [hang] * 6 + [Stub("proof")]
+
+    def start_if_possible(call):
+        if is_exhausted.is_set():
+            raise RuntimeError("can't start new thread")
+        start(call)
+
+    def intents(event):
+        if event.data < len(runs):
+            return [Intent(("send", event.data), runs[event.data])]
+        is_exhausted.set()
+        return []
+
+    with opened() as j:
+        start = j._handle.pool.start
+        monkeypatch.setattr(j._handle.pool, "start", start_if_possible)
+        call = BackgroundCall(lambda: recover(j, intents))
+        wait_until(lambda: hang.count and count_accepted(j) >= 8)
+        is_exhausted.clear()
+        wait_until(lambda: count_accepted(j) == 9)
+        hang.open()
+
+        assert call.result().ran == len(runs)
+
+
+@pytest.mark.parametrize("place", ["commit", "logger"])
+def test_interrupt_in_a_shared_commit_or_its_log_ends_the_walk_before_any_effect(place, monkeypatch):
+    send = Stub("proof")
+
+    def interrupt_intent(line):
+        if line.event == "effect_intended":
+            raise SystemExit
+
+    with opened(RecordingLogger(interrupt_intent if place == "logger" else None)) as j:
+        if place == "commit":
+            monkeypatch.setattr(j._handle.group, "commit", Stub(SystemExit()))
+        with pytest.raises(SystemExit):
+            recover(j, lambda event: [Intent(("send", event.data), send)])
+        monkeypatch.undo()
+
+    assert send.count == 0
+
+
+FORKING_EFFECTS = """
+import os, sys, journal
+from journal._engine.runtime.threads import Wakeup
+from tests.contract.recovery.test_worker_threads import opened, recover
+
+def send(number):
+    os.write(1, b"%d " % number)
+    if not (child := os.fork()):
+        Wakeup.wait = lambda *_: os._exit(0)  # The child's only thread would otherwise stay idle forever.
+        sys.exit()
+    os.waitpid(child, 0)
+
+with opened() as j:
+    recover(j, lambda event: [journal.Intent(("send", event.data), lambda: send(event.data))])
+"""
+
+
+@needs_fork
+def test_child_that_returns_from_an_effect_does_not_run_other_effects(pytestconfig):
+    command = [sys.executable, "-c", FORKING_EFFECTS]
+    output = subprocess.check_output(command, cwd=pytestconfig.rootpath, timeout=TIMEOUT_SECONDS)
+
+    assert sorted(map(int, output.split())) == list(range(EVENTS))
