@@ -26,7 +26,7 @@ from structlog.processors import TimeStamper, add_log_level
 from benchmarks.support import measure
 from benchmarks.support.stores import JournalStore, Store
 from benchmarks.support.systems import open_store
-from benchmarks.support.workloads import BACKLOG_STREAM_EVENTS, BATCH_EVENTS, SMALL_EVENTS, Round
+from benchmarks.support.workloads import BACKLOG_STREAM_EVENTS, BATCH_EVENTS, SMALL_EVENTS, THREADS, Round
 
 Rates = dict[str, list[float]]
 """The events per second of each system in each round."""
@@ -77,6 +77,9 @@ def print_tables(
     print(f"Effects take no time in these workloads, and a backlog in one stream has {backlog} events.")
     print(
         f"A backlog in many streams has {BACKLOG_STREAM_EVENTS} events in each, and {PEER} gives them to one follower."
+    )
+    print(
+        f"The journal has `concurrency={THREADS}` there. It uses threads, or `recover` with coroutines under asyncio."
     )
     print("Each row has only a few short rounds. The ratios are more reliable than the absolute numbers.")
     _print_rates(results, peer_version)

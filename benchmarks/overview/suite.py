@@ -1,7 +1,7 @@
 """The default suite: effects, `recover` and appends on local files. It needs only the library's own dependencies.
 
-It must end within three minutes on two slow cores. Its fixed times add up to 144 seconds: 50 for the failing tenants,
-49 for the slow effects, 7 for the ordered backlog, 10 for the sustained loads, 24 for the instant workloads and 4 for
+It must take about three minutes on two slow cores. Its fixed times add up to 152 seconds: 50 for the failing tenants,
+49 for the slow effects, 7 for the ordered backlog, 10 for the sustained loads, 32 for the instant workloads and 4 for
 the mirror.
 """
 
@@ -55,19 +55,24 @@ def _workloads(backlog: int) -> list[Workload]:
     recover = partial(in_store, workloads.recover, count=backlog)
     short = partial(Workload, seconds=SHORT_SECONDS)
     long = partial(Workload, seconds=instant.BACKLOG_ROW_SECONDS)
+    in_streams = f"Effects in {backlog} streams"
     appenders = (JOURNAL, LOGGING, PEER)
+    equal_work = (JOURNAL, LOGGING, EQUAL_PEER)
     live_systems = (JOURNAL, LOGGING, PEER, EQUAL_PEER)  # A lone event has no commit to share.
     return [
         short("append", "Append", append, appenders),
         short("threads", f"Append from {THREADS} threads", partial(append, threads=THREADS), appenders),
         Workload("batch", f"Append {BATCH_EVENTS} at once", batch, (*appenders, STRUCTLOG)),
         long("consume", "Effects in `consumer`", consume),
-        long("streams", f"Effects in {backlog} streams, `concurrency={THREADS}`", streams),
+        long("streams", f"{in_streams}, `recover`", partial(streams, api="recover")),
+        Workload("streams", f"{in_streams}, `keep_going`", partial(streams, api="keep_going"), equal_work),
+        Workload("streams", f"{in_streams}, `consumer`", partial(streams, api="consumer"), equal_work),
+        Workload("streams", f"{in_streams}, asyncio", partial(streams, api="asyncio"), equal_work),
         Workload("live", "One live event, in a consumer", partial(live, in_background=True), live_systems),
         Workload("live", "One live event, in the caller", partial(live, in_background=False), live_systems),
         short("recover", "`recover`, new events", partial(recover, settled=False), (JOURNAL, LOGGING)),
         short("recover", "`recover`, settled events", partial(recover, settled=True), (JOURNAL,)),
-        Workload("start", "Process start to first `recover`", _in_new_process, (JOURNAL, LOGGING, EQUAL_PEER)),
+        Workload("start", "Process start to first `recover`", _in_new_process, equal_work),
     ]
 
 

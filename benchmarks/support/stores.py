@@ -2,6 +2,7 @@
 
 # ruff: noqa: D102 - `Store` documents the methods
 
+import asyncio
 import sqlite3
 import threading
 import uuid
@@ -12,7 +13,7 @@ from concurrent.futures import Future
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from functools import partial, reduce
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import lmdb
 from msgspec.json import decode, encode
@@ -20,6 +21,10 @@ from msgspec.json import decode, encode
 import journal
 from benchmarks.support.totals import Totals
 from journal.contrib import sql
+
+Api = Literal["recover", "keep_going", "consumer", "asyncio"]
+"""How the journal works through a backlog. "asyncio" is `recover` with coroutines, and the others use threads."""
+Sender = Callable[[], object]
 
 SNAPSHOT_EVERY = 100
 """The journal's default."""
@@ -87,9 +92,10 @@ class Store(ABC):
         """Call `send` with each event after a saved cursor, and record that it was sent."""
         raise NotImplementedError
 
-    def send_concurrently(self, send: Callable[[Any], object], concurrency: int) -> None:
-        """Do what `send_new` does, for several streams at once if the system is able to."""
-        self.send_new(send)
+    @contextmanager
+    def concurrent_sender(self, send: Callable[[Any], object], concurrency: int, api: Api) -> Iterator[Sender]:
+        """Yield a function that does what `send_new` does, for several streams at once if the system is able to."""
+        yield partial(self.send_new, send)
 
     def projecting(self, apply: Callable[[Any], object]) -> AbstractContextManager[None]:
         """Run a consumer that calls `apply` with each new event, for a read model with its checkpoint in memory."""
@@ -139,6 +145,13 @@ def intents(send: Callable[[Any], object], committed: journal.Committed) -> list
     return [journal.Intent(key, run=lambda: send(committed.data), reconcile=lambda: None)]
 
 
+async def _async_intents(send: Callable[[Any], object], committed: journal.Committed) -> list[journal.Intent]:
+    async def run() -> object:
+        return send(committed.data)
+
+    return [journal.Intent(committed.effect_key("send"), run=run, reconcile=lambda: None)]
+
+
 class JournalStore(Store):
     """The journal, on LMDB or PostgreSQL."""
 
@@ -146,6 +159,7 @@ class JournalStore(Store):
 
     def __init__(self, location: str, logger: Any = None) -> None:
         self._location = location
+        self._logger = logger
         self._checkpoint = 0
         self._open = partial(journal.open, location, logger=logger)
         self._journal = self._open(create=True)
@@ -202,8 +216,36 @@ class JournalStore(Store):
     def send_new(self, send: Callable[[Any], object]) -> None:
         self._journal.recover("mail", intents=partial(intents, send), start="beginning")
 
-    def send_concurrently(self, send: Callable[[Any], object], concurrency: int) -> None:
-        self._journal.recover("mail", intents=partial(intents, send), start="beginning", concurrency=concurrency)
+    @contextmanager
+    def concurrent_sender(self, send: Callable[[Any], object], concurrency: int, api: Api) -> Iterator[Sender]:
+        options: dict[str, Any] = {"intents": partial(intents, send), "start": "beginning", "concurrency": concurrency}
+        if api == "asyncio":
+            options["intents"] = partial(_async_intents, send)
+            with self._reopened_async() as (runner, j):
+                yield lambda: runner.run(j.recover("mail", **options))
+        elif api == "consumer":
+            yield partial(self._consume_backlog, options)
+        else:
+            yield partial(self._journal.recover, "mail", keep_going=api == "keep_going", **options)
+
+    def _consume_backlog(self, options: dict[str, Any]) -> None:
+        head = self._journal.head()
+        with self._journal.consumer("mail", **options):
+            self._journal.wait_for_cursor("mail", head)
+
+    @contextmanager
+    def _reopened_async(self) -> Iterator[tuple[asyncio.Runner, journal.AsyncJournal]]:
+        async def open_async() -> journal.AsyncJournal:
+            return await journal.open_async(self._location, logger=self._logger)
+
+        self._journal.close()
+        with asyncio.Runner() as runner:
+            j = runner.run(open_async())
+            try:
+                yield runner, j
+            finally:
+                runner.run(j.close())
+        self._journal = self._open()
 
     def projecting(self, apply: Callable[[Any], object]) -> AbstractContextManager[None]:
         def apply_page(page: list[journal.Committed]) -> None:

@@ -15,7 +15,7 @@ from queue import SimpleQueue
 from typing import Any
 
 from benchmarks.support import measure
-from benchmarks.support.stores import COPIED_ITEMS, COUNT, ITEMS, Store
+from benchmarks.support.stores import COPIED_ITEMS, COUNT, ITEMS, Api, Store
 
 Round = Callable[[], float]
 
@@ -206,7 +206,7 @@ def catch_up(store: Store, samples: Sequence[Any], *, effects: bool, count: int 
     return run
 
 
-def catch_up_streams(store: Store, samples: Sequence[Any], *, streams: int) -> Round:
+def catch_up_streams(store: Store, samples: Sequence[Any], *, streams: int, api: Api) -> Round:
     """Run an effect for each event of a backlog in which the streams take turns, until all outcomes are stored."""
     events, numbers = take(samples, BACKLOG_STREAM_EVENTS), itertools.count()
 
@@ -220,9 +220,10 @@ def catch_up_streams(store: Store, samples: Sequence[Any], *, streams: int) -> R
             sent.append(event)
             return "receipt"
 
-        started = time.perf_counter()
-        store.send_concurrently(send, THREADS)
-        seconds = time.perf_counter() - started
+        with store.concurrent_sender(send, THREADS, api) as send_backlog:
+            started = time.perf_counter()
+            send_backlog()
+            seconds = time.perf_counter() - started
         check(store, [sent.count(event) for event in events], [streams] * len(events))
         return len(sent) / seconds
 

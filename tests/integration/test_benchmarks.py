@@ -20,7 +20,8 @@ from benchmarks.support.systems import open_store
 ROOT = Path(__file__).parents[2]
 DEPENDENCIES = ["cronsim", "lmdb", "msgspec", "structlog"]
 EFFECTS = ["Effects in `consumer`", "One live event, in a consumer", "One live event, in the caller"]
-STREAMS = "Effects in 2 streams, `concurrency=32`"
+STREAMS = "Effects in 2 streams, `recover`"
+OTHER_STREAMS = [f"Effects in 2 streams, {api}" for api in ("`keep_going`", "`consumer`", "asyncio")]
 BATCHES = ["Append 100 at once", "Append 100 at once, with structlog"]
 START = "Process start to first `recover`"
 PHASES = ["First", "Steady", "Restart", "Drain"]
@@ -51,7 +52,7 @@ def test_default_suite_needs_no_other_packages(tmp_path: Path) -> None:
     result = run_with_only(DEPENDENCIES, tmp_path)
 
     assert result.returncode == 0, result.stderr
-    assert "1 of 10: Append" in result.stderr
+    assert "1 of 13: Append" in result.stderr
     assert "Measured with version " in result.stdout
     assert "run `pip install 'eventsourcing<10'`" in result.stdout
     assert result.stdout.count("\n| ---") == 8
@@ -59,7 +60,7 @@ def test_default_suite_needs_no_other_packages(tmp_path: Path) -> None:
     assert compared_rows(result.stdout, "The cost of a mirror") == {"One caller", "32 threads"}
     assert re.search(r"Median latency, ms +\| \d", result.stdout)
     logged = compared_rows(result.stdout, "The cost of logging")
-    assert logged >= {"Append", "`recover`, new events", START, STREAMS, *BATCHES, *EFFECTS}
+    assert logged >= {"Append", "`recover`, new events", START, STREAMS, *OTHER_STREAMS, *BATCHES, *EFFECTS}
     assert re.search(r"`recover`, new events +\| 1 +\| \d", result.stdout)
 
 
@@ -68,7 +69,7 @@ def test_default_suite_compares_with_eventsourcing_if_it_is_installed(tmp_path: 
 
     assert result.returncode == 0, result.stderr
     assert compared_rows(result.stdout, "without INFO logging") >= {"Append", STREAMS, *EFFECTS}
-    assert compared_rows(result.stdout, "Equal work", "Two") == {START, STREAMS, *EFFECTS}
+    assert compared_rows(result.stdout, "Equal work", "Two") == {START, STREAMS, *OTHER_STREAMS, *EFFECTS}
     assert compared_rows(result.stdout, "Equal work", "One, shared") == {"Effects in `consumer`", STREAMS}
     for commits in ("Two", "One, shared"):
         assert compared_rows(result.stdout, "An ordered backlog", commits) == {"`concurrency=1`", "`concurrency=2`"}
