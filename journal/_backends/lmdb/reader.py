@@ -352,7 +352,7 @@ class Snapshot(msgspec.Struct):
         size = 0
         for item in cursor.iternext():
             key, value = item
-            if not lmdb_format.is_valid(key, value):
+            if crc32(value, crc32(key)) != lmdb_format.VALID:  # `is_valid`, without a call for each row
                 corrupt.append(item)
                 continue
             if key <= before:
@@ -396,7 +396,7 @@ class Snapshot(msgspec.Struct):
         has_row = cursor.prev() if cursor.set_range(start) else cursor.last()
         while has_row:
             key, value = cursor.item()
-            if key < start and lmdb_format.is_valid(key, value):
+            if key < start and crc32(value, crc32(key)) == lmdb_format.VALID:  # `is_valid`, without a call
                 return
             has_row = cursor.prev()
         cursor.first()
