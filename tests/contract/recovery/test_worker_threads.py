@@ -127,14 +127,22 @@ def test_blocked_logger_does_not_keep_other_outcomes_from_being_committed():
         assert call.result().ran == EVENTS
 
 
-def test_walk_that_runs_out_of_threads_saves_its_outcomes_and_goes_on_once_it_has_more(monkeypatch):
-    hang, is_exhausted = BlockingStub(), threading.Event()
+@pytest.mark.parametrize("gets_one_first", [False, True])
+def test_walk_that_runs_out_of_threads_saves_its_outcomes_and_goes_on_once_it_has_more(gets_one_first, monkeypatch):
+    hang, is_exhausted, spare_thread = BlockingStub(), threading.Event(), threading.Semaphore(0)
     runs = [Stub("proof")] * 8 + [hang] * 6 + [Stub("proof")]
 
     def start_if_possible(call):
-        if is_exhausted.is_set():
+        if spare_thread.acquire(blocking=False):
+            # Only return once the new thread has failed to start another, and hangs in its effect.
+            hanging = hang.count
+            start(call)
+            wait_until(lambda: hang.count > hanging or count_accepted(j) == 9)
+            is_exhausted.clear()
+        elif is_exhausted.is_set():
             raise RuntimeError("can't start new thread")
-        start(call)
+        else:
+            start(call)
 
     def intents(event):
         if event.data < len(runs):
@@ -147,7 +155,10 @@ def test_walk_that_runs_out_of_threads_saves_its_outcomes_and_goes_on_once_it_ha
         monkeypatch.setattr(j._handle.pool, "start", start_if_possible)
         call = BackgroundCall(lambda: recover(j, intents))
         wait_until(lambda: hang.count and count_accepted(j) >= 8)
-        is_exhausted.clear()
+        if gets_one_first:
+            spare_thread.release()
+        else:
+            is_exhausted.clear()
         wait_until(lambda: count_accepted(j) == 9)
         hang.open()
 
