@@ -25,8 +25,8 @@ def erase(
 ) -> None:
     """Permanently remove the content of a stream or an effect.
 
-    Use it to delete personal data. The IDs and keys are kept to prevent effects from running again. Asks for
-    confirmation on a terminal. Run `journal store vacuum` afterwards to remove the old bytes from the disk.
+    The IDs and keys are kept to prevent effects from running again. Run `journal store vacuum` afterwards to remove the
+    old bytes from the disk.
     """
     if (stream is None) == (effect is None):
         fail("pass exactly one of --stream and --effect")

@@ -47,13 +47,10 @@ def release(
     """Release streams that are held after a restore.
 
     Without a name, this releases each stream whose lost requests are all back with their original IDs, order and
-    content. `journal status --full` lists what is still lost. You can run the command as often as you like, and the
-    restore ends when nothing is held.
+    content. `journal status --full` lists what is still lost.
 
     A stream that has lost an operator's decision, or received other events before the confirmation, is only released by
     its name. Repeat that decision or check those events first.
-
-    It's an error to name a stream or a consumer that isn't held, and nothing is released then.
     """
     with change_options.open_admin(path, log) as admin:
         if give_up:
