@@ -6,6 +6,7 @@ import sqlite3
 import subprocess
 import sys
 import threading
+import time
 from collections import defaultdict
 from contextlib import closing
 
@@ -35,6 +36,7 @@ def recover(j, intents):
 
     def commit_late(*arguments):
         wait_until(lambda: len(asked) == EVENTS)
+        time.sleep(0.005)  # As on a disk, other events get to their next writes in the meantime.
         commit(*arguments)
 
     with pytest.MonkeyPatch.context() as patch:
@@ -186,7 +188,6 @@ def test_interrupt_in_a_shared_commit_or_its_log_ends_the_walk_before_any_effect
 FORKING_EFFECTS = """
 import os, sys, journal
 from journal._engine.runtime.threads import Wakeup
-from tests.contract.recovery.test_worker_threads import opened, recover
 
 def send(number):
     os.write(1, b"%d " % number)
@@ -195,14 +196,15 @@ def send(number):
         sys.exit()
     os.waitpid(child, 0)
 
-with opened() as j:
-    recover(j, lambda event: [journal.Intent(("send", event.data), lambda: send(event.data))])
+with journal.open(":memory:") as j:
+    j.append_across((f"order-{number}", "placed", number) for number in range(64))
+    j.recover(0, intents=lambda e: [journal.Intent(("send", e.data), lambda: send(e.data))], concurrency=32)
 """
 
 
 @needs_fork
-def test_child_that_returns_from_an_effect_does_not_run_other_effects(pytestconfig):
+def test_child_that_returns_from_an_effect_does_not_run_other_effects():
     command = [sys.executable, "-c", FORKING_EFFECTS]
-    output = subprocess.check_output(command, cwd=pytestconfig.rootpath, timeout=TIMEOUT_SECONDS)
+    output = subprocess.check_output(command, timeout=TIMEOUT_SECONDS)
 
-    assert sorted(map(int, output.split())) == list(range(EVENTS))
+    assert sorted(map(int, output.split())) == list(range(64))
