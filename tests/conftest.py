@@ -46,6 +46,7 @@ OPTIONAL_REQUIREMENTS = {
     "chromium",
     "compiler",
     "eager tasks",
+    "git history",
     "logrotate",
     "network file system",
     "pid namespaces",

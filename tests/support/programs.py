@@ -1,7 +1,8 @@
-"""Programs that pip cannot install. Tests that lack one are skipped, or fail with `JOURNAL_REQUIRE_PROGRAMS=1`."""
+"""What pip cannot install. Tests that lack it are skipped, or fail with `JOURNAL_REQUIRE_PROGRAMS=1`."""
 
 import os
 import shutil
+import subprocess
 from pathlib import Path
 from typing import NoReturn
 
@@ -33,6 +34,15 @@ def logrotate() -> str:
 def promtool() -> str:
     """Return the path of Prometheus's tool for checking rules."""
     return shutil.which("promtool") or _missing("`promtool` is missing; run `apt-get install prometheus`")
+
+
+def git_with_commit(repository: Path, commit: str) -> str:
+    """Return the path of Git, if the repository has this commit. A shallow clone or a source archive doesn't."""
+    git = shutil.which("git") or _missing("Git is missing; run `apt-get install git`")
+    found = subprocess.run([git, "cat-file", "-e", commit], cwd=repository, capture_output=True, check=False)
+    if found.returncode != 0:
+        _missing(f"commit {commit} is missing; use a clone of the repository, and run `git fetch --unshallow`")
+    return git
 
 
 def _missing(message: str) -> NoReturn:
