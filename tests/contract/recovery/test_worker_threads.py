@@ -7,7 +7,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections import defaultdict
+from collections import defaultdict, deque
 from contextlib import closing
 
 import pytest
@@ -132,7 +132,11 @@ def test_blocked_logger_does_not_keep_other_outcomes_from_being_committed():
 @pytest.mark.parametrize("gets_one_first", [False, True])
 def test_walk_that_runs_out_of_threads_saves_its_outcomes_and_goes_on_once_it_has_more(gets_one_first, monkeypatch):
     hang, is_exhausted, spare_thread = BlockingStub(), threading.Event(), threading.Semaphore(0)
-    runs = [Stub("proof")] * 8 + [hang] * 6 + [Stub("proof")]
+    # Assign these in the order in which the effects start, which needn't be the order of their events.
+    runs = deque([Stub("proof")] * 8 + [hang] * 6 + [Stub("proof")])
+
+    def run_next():
+        return runs.popleft()()
 
     def start_if_possible(call):
         if spare_thread.acquire(blocking=False):
@@ -147,8 +151,8 @@ def test_walk_that_runs_out_of_threads_saves_its_outcomes_and_goes_on_once_it_ha
             start(call)
 
     def intents(event):
-        if event.data < len(runs):
-            return [Intent(("send", event.data), runs[event.data])]
+        if event.data < EVENTS - 1:
+            return [Intent(("send", event.data), run_next)]
         is_exhausted.set()
         return []
 
@@ -164,7 +168,7 @@ def test_walk_that_runs_out_of_threads_saves_its_outcomes_and_goes_on_once_it_ha
         wait_until(lambda: count_accepted(j) == 9)
         hang.open()
 
-        assert call.result().ran == len(runs)
+        assert call.result().ran == EVENTS - 1
 
 
 @pytest.mark.parametrize("place", ["commit", "logger"])
