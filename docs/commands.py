@@ -64,7 +64,7 @@ def is_in_introduction(name: str, parameter: Any) -> bool:
     """Return whether the page's introduction describes this parameter of the command `name`."""
     if parameter.name == "path":
         return name != "store restore"
-    return syntax(parameter) == "--json"
+    return syntax(parameter) in ("--json", "NAME", "POSITION", "[POSITION]")
 
 
 def item(parameter: Any) -> str:
