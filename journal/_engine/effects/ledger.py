@@ -365,6 +365,11 @@ def _is_contradicted(entry: records.StoredEffectEvent) -> bool:
     return entry.via is records.VIA_RECONCILE and entry.reason in reasons
 
 
+def awaits_resolution(entry: records.StoredEffectEvent) -> bool:
+    """Return whether an effect is uncertain, and neither an operator nor its intent has let its event go on."""
+    return entry.phase is records.UNCERTAIN and entry.via is not records.VIA_RESOLVE and entry.reason != CONTINUED
+
+
 def is_continued(entry: records.StoredEffectEvent) -> bool:
     """Return whether an effect of a named consumer has become uncertain, and its intent lets the event continue."""
     # An operator's reason can be any text.

@@ -105,7 +105,7 @@ def test_other_uncertain_effects_need_an_operator_at_once(j: Journal, fate: str)
     if fate == "erased":
         admin.erase_stream("order-1", **BY)
     if fate == "dropped":  # A new release has stopped returning the charge.
-        assert j.recover("shop", intents=lambda _: []).stopped is None
+        assert j.recover("shop", intents=lambda _: [], on_orphaned="ignore").stopped is None
 
     assert counts(j) == (True, 1, 0)
 

@@ -20,7 +20,6 @@ from journal._engine.effects import ledger
 from journal.values import Committed
 
 _LISTED: Final = (records.INTENT, records.RELEASED, records.FAILED, records.UNCERTAIN)
-"""An uncertain effect is never an orphan, but `waits` has to know of it."""
 
 
 class UnfinishedIndex:
