@@ -6,7 +6,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from journal import Accepted, EffectUnresolvedError, Journal, NotPerformed
+from journal import Accepted, EffectUnresolvedError, Journal, NotPerformed, Uncertain
 from journal.errors import EffectConflictError
 from tests.support.journals import Key, accept, leave_failed, leave_open, leave_uncertain
 from tests.support.peer import Peer
@@ -76,11 +76,22 @@ def test_different_requests_have_different_fingerprints(j: Journal, name: str) -
     assert accept(j, "one", request=one) == Accepted("proof", "run")
 
 
-@pytest.mark.parametrize("phase", LEAVE)
-def test_call_without_request_never_conflicts(j: Journal, phase: str) -> None:
+@pytest.mark.parametrize(
+    "phase, expected, runs",
+    [
+        ("accepted", Accepted("proof", "run"), 0),
+        ("intent", Accepted("found", "reconcile"), 0),
+        ("failed", Accepted("new", "run"), 1),
+        ("uncertain", Uncertain(), 0),
+    ],
+)
+def test_call_without_request_never_conflicts(j: Journal, phase: str, expected: object, runs: int) -> None:
     LEAVE[phase](j, "k", request={"amount": 1})
+    run = Stub("new")
 
-    j.effect("k", run=lambda: "proof", reconcile=lambda: "proof")
+    outcome = j.effect("k", run=run, reconcile=Stub("found"))
+
+    assert (outcome, run.count) == (expected, runs)
 
 
 def test_effect_recorded_without_request_accepts_any(j: Journal) -> None:
