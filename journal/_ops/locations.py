@@ -23,15 +23,17 @@ from journal._base.primitives.validation import check_bool
 from journal._engine.log import outbox
 from journal._engine.runtime.iterators import FiniteItems
 from journal._engine.runtime.options import checked_clock
-from journal._engine.runtime.paths import check_directory, import_postgres, is_postgres_url
+from journal._engine.runtime.paths import check_directory, is_postgres_url, late_postgres_import
 from journal.values import Cursor, Finding
 
 
 def init(path: str | os.PathLike[str]) -> None:
     """Create an empty journal. Raise `FileExistsError` if there already is one, or another process creates it first."""
     if is_postgres_url(path):
-        location = import_postgres("url").parse_url(path).location
-        is_created = import_postgres("migration").init(path)
+        with late_postgres_import():
+            from journal._backends.postgres import migration, url  # noqa: PLC0415
+        location = url.parse_url(path).location
+        is_created = migration.init(path)
     else:
         location = check_directory(path)
         is_created = _init_directory(location)
@@ -166,7 +168,9 @@ def move(
 def migrate(path: str | os.PathLike[str]) -> bool:
     """Check the format of an existing journal, and upgrade it if it's old. Return whether it was."""
     if is_postgres_url(path):
-        return bool(import_postgres("migration").migrate(path))
+        with late_postgres_import():
+            from journal._backends.postgres import migration  # noqa: PLC0415
+        return migration.migrate(path)
     directory = check_directory(path)
     with contextlib.closing(LmdbStore(directory, readonly=True)) as store:
         level = store.header.level
@@ -177,5 +181,7 @@ def migrate(path: str | os.PathLike[str]) -> bool:
 
 def _endpoint(path: str | os.PathLike[str], *, readonly: bool = False) -> contextlib.closing[Any]:
     if is_postgres_url(path):
-        return contextlib.closing(import_postgres("endpoint").PostgresEndpoint(path, readonly=readonly))
+        with late_postgres_import():
+            from journal._backends.postgres.endpoint import PostgresEndpoint  # noqa: PLC0415
+        return contextlib.closing(PostgresEndpoint(path, readonly=readonly))
     return contextlib.closing(LmdbEndpoint(check_directory(path)))

@@ -10,7 +10,7 @@ from typing import Annotated, Any
 import typer
 
 from journal._base.codec.text import shell_text
-from journal._engine.runtime.paths import check_directory, import_postgres, is_postgres_url
+from journal._engine.runtime.paths import check_directory, is_postgres_url, late_postgres_import
 from journal.cli.exits import fail, handle_errors
 
 
@@ -20,7 +20,9 @@ class _Url(str):
     __slots__ = ()
 
     def __str__(self) -> str:
-        return str(import_postgres("url").parse_url(self).location)
+        with late_postgres_import():
+            from journal._backends.postgres.url import parse_url  # noqa: PLC0415
+        return parse_url(self).location
 
 
 def location(text: str) -> Path | str:
@@ -40,7 +42,9 @@ def shell_location(path: Path | str) -> str:
         return shell_text(f"./{path}" if str(path).startswith("-") else str(path))
     if path == os.environ.get("JOURNAL_URL"):
         return '"$JOURNAL_URL"'
-    return shell_text(import_postgres("url").parse_url(path).without_secrets())
+    with late_postgres_import():
+        from journal._backends.postgres.url import parse_url  # noqa: PLC0415
+    return shell_text(parse_url(path).without_secrets())
 
 
 def location_argument(metavar: str, description: str) -> Any:

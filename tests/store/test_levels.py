@@ -11,11 +11,12 @@ import pytest
 import journal
 from journal._backends.lmdb import owners
 from journal._base.format.records import LEVEL
-from journal._engine.runtime.paths import import_postgres, is_postgres_url
+from journal._engine.runtime.paths import is_postgres_url
 from journal._ops.locations import migrate, move
 from journal.errors import JournalClosedError, UnsupportedFormatError
 from tests.support.interpreter import Interpreter
 from tests.support.postgres import connect, sql
+from tests.support.postgres_modules import import_postgres
 from tests.support.threads import wait_until
 
 RAISE_LOCAL_LEVEL = """

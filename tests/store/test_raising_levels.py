@@ -12,12 +12,13 @@ from journal._backends.lmdb.headroom import Headroom
 from journal._backends.lmdb.store import LmdbStore
 from journal._base.format.records import LEVEL
 from journal._base.format.tables import MIRROR_KEY
-from journal._engine.runtime.paths import import_postgres, is_postgres_url
+from journal._engine.runtime.paths import is_postgres_url
 from journal._ops.locations import init, migrate, move
 from journal.errors import CorruptRecordError, JournalBusyError, JournalFullError, UnsupportedFormatError
 from tests.support.cli import run
 from tests.support.interpreter import Interpreter, InterpreterError
 from tests.support.postgres import sql
+from tests.support.postgres_modules import import_postgres
 
 BECOME_EARLIER_RELEASE = """
 from journal._backends.lmdb import format, levels, owners, store

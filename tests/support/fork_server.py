@@ -19,8 +19,8 @@ from typing import Any, NoReturn
 import structlog  # noqa: F401 - preloaded; the library imports it when a journal opens
 
 from journal import AsyncJournal, Journal  # noqa: F401 - preloaded for all children
-from journal._engine.runtime.paths import import_postgres
 from journal.testing import ManualClock  # noqa: F401 - preloaded for all children
+from tests.support.postgres_modules import import_postgres
 from tests.support.processes import REQUEST_BYTES_MAX, Child, Processes
 
 

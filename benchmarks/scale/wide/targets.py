@@ -14,7 +14,6 @@ from benchmarks.scale.wide.trial import expect
 from benchmarks.scale.wide.work import KEYS
 from benchmarks.support import backends, measure
 from benchmarks.support.systems import open_store
-from journal._engine.runtime.paths import import_postgres
 from tests.support import postgres
 
 _SIZE = 2_000
@@ -45,7 +44,9 @@ def _rate_row(label: str, ours: list[float], theirs: list[float], limit: float) 
 
 def _round_trips(call: Callable[[], object]) -> int:
     """Return the number of statements that the journal sends during a call, from any thread."""
-    connection = import_postgres("client").Connection
+    from journal._backends.postgres import client
+
+    connection = client.Connection
     with mock.patch.object(connection, "execute", autospec=True, side_effect=connection.execute) as execute:
         call()
     return execute.call_count

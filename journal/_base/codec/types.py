@@ -30,7 +30,7 @@ import msgspec
 from msgspec import inspect
 
 from journal._base.codec.errors import Path
-from journal._base.support.imports import import_late
+from journal._base.support.imports import late_import
 from journal.values import Committed
 
 JSON_SCALARS: Final = frozenset({types.NoneType, bool, int, float, str})
@@ -121,7 +121,9 @@ def pydantic_adapter(cls: Any) -> Any:
     pydantic = sys.modules["pydantic"]
     if tuple(map(int, pydantic.VERSION.split(".")[:2])) < (2, 11):  # added validation by field name
         raise TypeError(f"pydantic 2.11 or later is required, found {pydantic.VERSION}")
-    return import_late("pydantic.type_adapter").TypeAdapter(cls)
+    with late_import():
+        from pydantic.type_adapter import TypeAdapter  # noqa: PLC0415
+    return TypeAdapter(cls)
 
 
 def is_secret(cls: Any) -> bool:

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import importlib
 import sys
 import threading
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import Final
 
 from journal._base.support import processes
 
@@ -15,10 +14,13 @@ _lock: Final = threading.RLock()
 processes.on_fork(before=_lock.acquire, in_parent=_lock.release, in_child=_lock.release)
 
 
-def import_late(name: str) -> Any:
-    """Import a module, and block `fork` meanwhile. A child forked during an import would deadlock on that module."""
-    with _lock:
-        return importlib.import_module(name)
+def late_import() -> contextlib.AbstractContextManager[object, None]:
+    """Block `fork` during a `with` block, which should contain nothing but import statements.
+
+    If another thread forked in the middle of an import, the child would inherit that module's lock without the thread
+    that holds it, and would deadlock when it imported the module itself.
+    """
+    return _lock
 
 
 @contextlib.contextmanager

@@ -6,7 +6,7 @@ import math
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from journal._base.primitives.requests import IDLE_POLL_SECONDS, Context, PollDelay, Read, Steps
-from journal._base.support.imports import import_late
+from journal._base.support.imports import late_import
 from journal._engine.consumers.concurrent.policy import Policy
 from journal._engine.consumers.control import Control
 from journal._engine.consumers.loop import Consumer, Restart
@@ -47,7 +47,9 @@ class EffectConsumer(Consumer):
         self._options = prepare_options(ctx, options)
         self._coordinator: type[Coordinator] | None = None
         if self._options.concurrency > 1:  # A program that only calls `recover` starts faster without the scheduler.
-            self._coordinator = import_late("journal._engine.consumers.concurrent.coordinator").Coordinator
+            with late_import():
+                from journal._engine.consumers.concurrent import coordinator  # noqa: PLC0415
+            self._coordinator = coordinator.Coordinator
 
     def _create_cursor(self) -> Steps[None]:
         return self._rounds.create_cursor()

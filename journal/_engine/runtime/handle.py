@@ -12,7 +12,7 @@ import time
 import weakref
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from journal._backends.lmdb.store import LmdbStore
 from journal._backends.memory import MemoryStore
@@ -28,12 +28,12 @@ from journal._engine.consumers.loop import stop_all
 from journal._engine.effects.calls import Progress
 from journal._engine.effects.ledger import SETTLED
 from journal._engine.log import hooks
-from journal._engine.logging.log_writer import EventLog, import_structlog
+from journal._engine.logging.log_writer import EventLog, load_structlog
 from journal._engine.runtime.background_writes import BackgroundWrites
 from journal._engine.runtime.error_hook import call_on_error
 from journal._engine.runtime.group_commit import GroupCommit
 from journal._engine.runtime.options import OpenOptions, check_options, checked_clock, open_store
-from journal._engine.runtime.paths import import_postgres, is_postgres_url
+from journal._engine.runtime.paths import is_postgres_url, late_postgres_import
 from journal._engine.runtime.singleflight import SingleFlight, current_scope
 from journal._engine.runtime.state_cache import StateCache
 from journal._engine.runtime.threads import BoundedPool, ThreadPool, Wakeup
@@ -41,6 +41,9 @@ from journal._engine.runtime.type_check import TypeCheck
 from journal._engine.runtime.watcher import Watcher
 from journal.errors import CorruptRecordError, JournalClosedError, JournalUnavailableError, JournalUsageError
 from recovery.retry import to_seconds
+
+if TYPE_CHECKING:
+    from journal._backends.postgres.store import PostgresStore
 
 _READ_THREADS_MAX: Final = 8
 """The reads of event loops that can share one request to a remote store. Each of them needs a thread."""
@@ -55,7 +58,7 @@ class Handle:
 
     def __init__(self, options: OpenOptions) -> None:
         check_options(options)
-        import_structlog()  # If this fails, no store has been opened or created.
+        load_structlog()  # If this fails, no store has been opened or created.
         readonly, redact = options.readonly, options.redact
         wait_timeout = to_seconds(options.wait_timeout, "wait_timeout")
         grace = to_seconds(options.grace, "grace")
@@ -234,14 +237,18 @@ class Handle:
         """Insert an entry into the outbox, in the transaction of `connection`."""
         self._check_has_outbox(connection)
         self.type_check.enforce()
-        import_postgres("outbox").insert(self.store, connection, entry)
+        with late_postgres_import():
+            from journal._backends.postgres.outbox import insert  # noqa: PLC0415
+        insert(cast("PostgresStore", self.store), connection, entry)
 
     async def enqueue_async(self, connection: Any, entry: records.OutboxRow) -> None:
         """Act like `enqueue` on an asyncio connection."""
         self._check_has_outbox(connection)
         if self.type_check.is_pending:
             await self.read_async(self.type_check.enforce, is_long=True)
-        await import_postgres("outbox").insert_async(self.store, connection, entry)
+        with late_postgres_import():
+            from journal._backends.postgres.outbox import insert_async  # noqa: PLC0415
+        await insert_async(cast("PostgresStore", self.store), connection, entry)
 
     def _check_has_outbox(self, connection: Any) -> None:
         self.check()

@@ -17,7 +17,7 @@ from journal._base.support.sizes import MAP_BYTES_MAX, MAP_BYTES_MIN
 from journal._engine.log import hooks
 from journal._engine.log.tag_declarations import Tag
 from journal._engine.logging.log_writer import check_logger
-from journal._engine.runtime.paths import check_directory, import_postgres, is_postgres_url
+from journal._engine.runtime.paths import check_directory, is_postgres_url, late_postgres_import
 from journal._engine.runtime.type_check import CheckTypes
 from recovery.retry import Duration
 
@@ -94,14 +94,15 @@ def open_store(options: OpenOptions, wait_timeout: float, now: Callable[[], int]
     """Open the store that `options.path` names."""
     path, readonly, create = options.path, options.readonly, options.create
     if is_postgres_url(path):
-        remote: storage.Backend = import_postgres("store").PostgresStore(
+        with late_postgres_import():
+            from journal._backends.postgres.store import PostgresStore  # noqa: PLC0415
+        return PostgresStore(
             path,
             connect=options.connect,
             readonly=readonly,
             create=create,
             wait_timeout=wait_timeout,
         )
-        return remote
     if options.connect is not None:
         raise ValueError("connect needs a postgresql:// URL as the path")
     if path == MemoryStore.location:

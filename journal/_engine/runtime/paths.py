@@ -2,22 +2,26 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
-from typing import Any
+from collections.abc import Iterator
+from typing import Any, TypeGuard
 
-from journal._base.support.imports import import_late
+from journal._base.support.imports import late_import
 
 
-def is_postgres_url(path: object) -> bool:
+def is_postgres_url(path: object) -> TypeGuard[str]:
     """Return whether a location names a PostgreSQL journal. SQLAlchemy's driver suffix is allowed."""
     return isinstance(path, str) and re.match(r"postgres(ql)?(\+\w+)?://", path) is not None
 
 
-def import_postgres(module: str) -> Any:
-    """Import a module of the PostgreSQL store. Raise `ImportError` if the extra is not installed."""
+@contextlib.contextmanager
+def late_postgres_import() -> Iterator[None]:
+    """Act like `late_import` for modules of the PostgreSQL store, and name the extra if it is not installed."""
     try:
-        return import_late(f"journal._backends.postgres.{module}")
+        with late_import():
+            yield
     except ImportError as error:
         raise ImportError(
             "a PostgreSQL journal needs psycopg. Install effect-journal with its [postgres] extra."

@@ -19,7 +19,7 @@ from journal._base.format.tables import STEPS
 from journal._base.primitives.requests import Context, Steps
 from journal._base.primitives.validation import check_stream
 from journal._base.storage import Conflict, Decision, Reader, Write, read_restored
-from journal._base.support.imports import import_late
+from journal._base.support.imports import late_import
 from journal._base.support.sizes import SECOND_NS
 from journal._base.support.times import UNIX_EPOCH, to_datetime, to_nanoseconds
 from journal._engine.log.hooks import Hooks
@@ -208,9 +208,11 @@ def _next_tick(timer: TimerRow, after: int) -> int:
     # During the first pass of a repeated hour, its earlier times of day are still to come again.
     repeated = to_nanoseconds(local.replace(fold=1)) - to_nanoseconds(local)
     start = local.replace(tzinfo=None) - timedelta(seconds=repeated / SECOND_NS)
+    with late_import():
+        import cronsim  # noqa: PLC0415
     # Never give cronsim a time zone. Where the clocks go back in the middle of an hour, as in
     # Pacific/Chatham, it then goes round in circles, sometimes without returning at all.
-    matches = import_late("cronsim").CronSim(timer.cron, start)
+    matches = cronsim.CronSim(timer.cron, start)
     upcoming = []
     for match in islice(matches, _MATCHES_MAX):
         ticks = _ticks_at(timer, match)
@@ -247,22 +249,25 @@ def _local_time(timer: TimerRow, at: int) -> datetime:
 
 def _check_expression(expression: object) -> str:
     """Return a valid cron expression, with single spaces between its fields."""
-    fields = check_name(expression, "expression", _TEXT_BYTES_MAX).split()
+    text = check_name(expression, "expression", _TEXT_BYTES_MAX)
+    fields = text.split()
     if len(fields) != 5:
         raise ValueError(
             f"the cron expression {expression!r} must have five fields, not {len(fields)}. {_FIELDS_ADVICE}"
         )
-    cronsim = import_late("cronsim")
+    with late_import():
+        import cronsim  # noqa: PLC0415
     try:
-        cronsim.CronSim(expression, UNIX_EPOCH)  # This only parses it.
+        cronsim.CronSim(text, UNIX_EPOCH)  # This only parses it.
     except (cronsim.CronSimError, ValueError) as error:
         raise ValueError(f"the cron expression {expression!r} is invalid ({error}). {_FIELDS_ADVICE}") from None
     return " ".join(fields)
 
 
 def _zone(name: str) -> tzinfo:
-    zone: tzinfo = import_late("zoneinfo").ZoneInfo(name)
-    return zone
+    with late_import():
+        import zoneinfo  # noqa: PLC0415
+    return zoneinfo.ZoneInfo(name)
 
 
 def _check_timezone(timezone: object) -> str:
@@ -271,7 +276,8 @@ def _check_timezone(timezone: object) -> str:
         raise ValueError(
             f"the time zone {name!r} differs from host to host. Use an IANA name, such as 'Europe/Berlin' or 'UTC'."
         )
-    zoneinfo = import_late("zoneinfo")
+    with late_import():
+        import zoneinfo  # noqa: PLC0415
     try:
         zoneinfo.ZoneInfo(name)
     except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from journal._base.format.tables import GAPS
 from journal._base.storage import Store, checked, scan_all
-from journal._base.support.imports import import_late
+from journal._base.support.imports import late_import
 from journal._ops.audit.log_reader import Line, shows_info_level
 
 _JUMP_MIN: Final = 10**8
@@ -83,7 +83,9 @@ def check_coverage(
     end = 0  # The last logged position, apart from those after the jump of a restore since the backup.
     has_info = False
     missing = 0
-    with closing(import_late("sqlite3").connect("", check_same_thread=False)) as database:
+    with late_import():
+        import sqlite3  # noqa: PLC0415
+    with closing(sqlite3.connect("", check_same_thread=False)) as database:
         database.execute("CREATE TABLE logged (position INTEGER PRIMARY KEY, start)")
         for line in lines:
             start = lost.survivor_before(line.position)

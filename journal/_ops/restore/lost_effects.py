@@ -23,7 +23,7 @@ from journal._base.format.records import (
     OperationRecord,
 )
 from journal._base.support.escaping import escape
-from journal._base.support.imports import import_late
+from journal._base.support.imports import late_import
 from journal._base.support.sizes import TEXT_CHARS_MAX
 from journal._engine.commands.endings import logged_ending_key
 from journal._engine.effects.after_restore import changes
@@ -89,8 +89,10 @@ def read_logged(
 
     lines = read_lines(files, store.journal_id, note_gap, on_progress or (lambda *_: None))
     lines = check_coverage(store, lines, note_gap, max_missing)
+    with late_import():
+        import sqlite3  # noqa: PLC0415
     # The lines of a key can be in any file and order. A temporary database sorts them in bounded memory.
-    with closing(import_late("sqlite3").connect("", check_same_thread=False)) as database:
+    with closing(sqlite3.connect("", check_same_thread=False)) as database:
         database.execute(f"CREATE TABLE lines ({', '.join(_LostLine._fields)})")
         database.execute("CREATE TABLE contents (digest, position, key)")
         database.execute("CREATE TABLE endings (key PRIMARY KEY)")

@@ -16,10 +16,10 @@ import pytest
 
 import journal
 from journal import Committed, EffectUnresolvedError, Intent, NotPerformed, Retry
-from journal._engine.runtime.paths import import_postgres
 from tests.support.attempts import current_entry
 from tests.support.journals import sum_reducer
 from tests.support.postgres import connect
+from tests.support.postgres_modules import import_postgres
 from tests.support.processes import Child, receive_from_parent, send_to_parent
 from tests.support.provider import FileProvider
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall

@@ -13,12 +13,12 @@ from typing import Any
 import pytest
 
 import journal
-from journal._engine.runtime.paths import import_postgres
 from tests.integration.docs.pages import ROOT, read_blocks
 from tests.support import postgres
 from tests.support.cli import fill, run
 from tests.support.outbox import call_function
 from tests.support.postgres import Cluster, connect, sql, with_schema
+from tests.support.postgres_modules import import_postgres
 from tests.support.releases import FIRST_STABLE, RC7, Fixture
 
 pytestmark = pytest.mark.postgres

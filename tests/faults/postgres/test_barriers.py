@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 
 from journal import Accepted, Journal, SequenceConflictError
-from journal._engine.runtime.paths import import_postgres
 from journal.errors import JournalUnavailableError
 from tests.faults.postgres.audit import IS_FULL, Open
 from tests.faults.postgres.crashes import crash_afterwards
 from tests.support.journals import leave_open, sum_reducer
 from tests.support.network import Proxy, Stall
 from tests.support.postgres import Cluster, sql
+from tests.support.postgres_modules import import_postgres
 from tests.support.provider import FileProvider
 from tests.support.stubs import unused
 from tests.support.threads import BackgroundCall, BlockingStub, wait_for

@@ -9,13 +9,13 @@ import time
 import pytest
 
 from journal import Accepted, Committed, Intent, NotPerformed
-from journal._engine.runtime.paths import import_postgres
 from journal.errors import JournalUnavailableError
 from tests.faults.postgres import hosts
 from tests.faults.postgres.audit import IS_FULL, Audit, Open
 from tests.support.journals import leave_open, phases, sum_reducer
 from tests.support.network import SYNC_BYTES, Proxy, Stall, cut, pgbouncer
 from tests.support.postgres import Cluster, connect, sql
+from tests.support.postgres_modules import import_postgres
 from tests.support.processes import Processes
 from tests.support.provider import FileProvider
 from tests.support.threads import BackgroundCall, wait_for, wait_until

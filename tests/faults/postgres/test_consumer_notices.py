@@ -15,11 +15,11 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal, Retry
-from journal._engine.runtime.paths import import_postgres
 from tests.faults.postgres.audit import Restore
 from tests.support.async_adapter import AsyncFacade
 from tests.support.network import Proxy, pgbouncer
 from tests.support.postgres import Cluster, connect, sql, wait_for_row
+from tests.support.postgres_modules import import_postgres
 from tests.support.processes import Processes
 from tests.support.stubs import RecordingLogger
 from tests.support.threads import BackgroundCall, wait_until

@@ -14,10 +14,10 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal, NotPerformed, Reducer, Refused, Retry, Transaction, current_attempt
-from journal._engine.runtime.paths import import_postgres
 from journal.errors import JournalBusyError
 from tests.support.cli import json_logger, run, run_json
 from tests.support.postgres import sql
+from tests.support.postgres_modules import import_postgres
 from tests.support.replication import ReplicatedServer
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, wait_until
 

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from journal import Journal
-from journal._engine.runtime.paths import import_postgres
 from tests.faults.postgres.audit import Open
 from tests.support.postgres import Cluster, connect, sql, wait_for_row
+from tests.support.postgres_modules import import_postgres
 from tests.support.threads import BackgroundCall, wait_until
 
 AWAITING_STANDBY = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep'"

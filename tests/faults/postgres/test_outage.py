@@ -10,10 +10,10 @@ from unittest import mock
 
 import journal
 from journal import Committed, Intent, Retry
-from journal._engine.runtime.paths import import_postgres
 from tests.faults.postgres.audit import IS_FULL
 from tests.support.network import Proxy
 from tests.support.postgres import Cluster, sql
+from tests.support.postgres_modules import import_postgres
 from tests.support.processes import Processes, receive_from_parent, send_to_parent
 from tests.support.provider import FileProvider
 from tests.support.threads import TIMEOUT_SECONDS

@@ -11,12 +11,12 @@ import pytest
 
 from journal import Accepted, Committed, Intent, Journal
 from journal._engine.consumers.events.unfinished_index import SharedIndex
-from journal._engine.runtime.paths import import_postgres
 from recovery.halts import Halts
 from tests.faults.postgres.audit import Open, Restore
 from tests.support.live_payments import NAME, Payments, append, open_with, wait_for_cursor
 from tests.support.network import Proxy
 from tests.support.postgres import Cluster, sql
+from tests.support.postgres_modules import import_postgres
 from tests.support.processes import Processes, receive_from_parent, send_to_parent
 from tests.support.stubs import RecordingLogger
 from tests.support.threads import wait_for, wait_until

@@ -18,12 +18,12 @@ from journal._base.format.records import OperationRecord
 from journal._base.primitives.requests import Watch
 from journal._base.storage import Pending, Receipt, read_ahead
 from journal._engine.log.cursors import cursor_key
-from journal._engine.runtime.paths import import_postgres
 from journal._engine.runtime.watcher import Watcher
 from tests.contract.recovery.payroll import BY, Payroll
 from tests.faults.postgres.audit import Restore
 from tests.support.network import Proxy
 from tests.support.postgres import connect, sql
+from tests.support.postgres_modules import import_postgres
 from tests.support.stubs import RecordingLogger
 from tests.support.threads import BackgroundCall, BlockingStub, wait_for, wait_until
 from tests.support.timed_work import NEVER_SECONDS

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from journal._backends.lmdb.store import LmdbStore
-from journal._engine.runtime.paths import import_postgres
 from journal._engine.runtime.watcher import Watcher
+from tests.support.postgres_modules import import_postgres
 from tests.support.timed_work import NEVER_SECONDS
 
 

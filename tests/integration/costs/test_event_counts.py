@@ -21,10 +21,10 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Reducer
-from journal._engine.runtime.paths import import_postgres
 from journal.contrib import sql
 from tests.integration.costs.calls import opened, receipt
 from tests.support.consumers import run_consumer
+from tests.support.postgres_modules import import_postgres
 from tests.support.threads import BackgroundCall, wait_until
 
 

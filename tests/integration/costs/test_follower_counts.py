@@ -6,7 +6,7 @@ from collections.abc import Callable
 from unittest import mock
 
 import journal
-from journal._engine.runtime.paths import import_postgres
+from tests.support.postgres_modules import import_postgres
 from tests.support.threads import wait_until
 
 

@@ -10,8 +10,8 @@ import pytest
 
 import journal
 from journal import Committed, Execute, Journal, Reducer, Transaction
-from journal._engine.runtime.paths import import_postgres
 from tests.integration.costs.calls import receipt
+from tests.support.postgres_modules import import_postgres
 from tests.support.threads import wait_until
 from tests.support.timed_work import NEVER_SECONDS
 

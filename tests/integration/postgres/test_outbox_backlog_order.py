@@ -6,8 +6,8 @@ import journal
 from journal._base.format.packing import pack_u64
 from journal._base.format.tables import OUTBOX, REFUSED, UNCHECKED
 from journal._engine.log import outbox_search
-from journal._engine.runtime.paths import import_postgres
 from tests.support.postgres import connect, sql
+from tests.support.postgres_modules import import_postgres
 
 pytestmark = pytest.mark.postgres
 

@@ -11,7 +11,7 @@ from journal._base.codec.keys import encode_key
 from journal._base.format.records import StepRecord
 from journal._base.format.tables import CURSORS, STEPS
 from journal._base.storage import Decision, Pending, Write
-from journal._engine.runtime.paths import import_postgres
+from tests.support.postgres_modules import import_postgres
 
 
 class Network:

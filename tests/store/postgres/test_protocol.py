@@ -21,11 +21,11 @@ from journal._base.format.tables import CURSORS, OPEN, STEPS
 from journal._base.storage import Decision, Pending, Reader, Receipt, Write, scan_all
 from journal._base.support import processes
 from journal._engine.effects.late_records import commit_decision
-from journal._engine.runtime.paths import import_postgres
 from journal.errors import JournalUnavailableError
 from tests.store.postgres.statements import Network, commit, network, step
 from tests.support.journals import accept, leave_open, phases, sum_reducer
 from tests.support.postgres import sql
+from tests.support.postgres_modules import import_postgres
 from tests.support.stubs import Stub, unused
 from tests.support.threads import BackgroundCall
 

@@ -19,10 +19,10 @@ from journal._base.format.tables import CURSORS, EPOCHS, OUTBOX, RESTORED_KEY, S
 from journal._base.storage import prefix_end
 from journal._engine.effects.ledger import phase_prefix
 from journal._engine.log.cursors import cursor_key
-from journal._engine.runtime.paths import import_postgres
 from journal.errors import JournalError
 from tests.support.operators import BY
 from tests.support.postgres import connect
+from tests.support.postgres_modules import import_postgres
 from tests.support.timed_work import NEVER_SECONDS
 
 pytestmark = [pytest.mark.postgres, pytest.mark.slow]

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 import journal
-from journal._engine.runtime.paths import import_postgres
+from tests.support.postgres_modules import import_postgres
 from tests.support.threads import BackgroundCall, wait_for, wait_until
 
 

@@ -14,7 +14,6 @@ from unittest import mock
 
 import journal
 from journal import Journal
-from journal._engine.runtime.paths import import_postgres
 from tests.faults.chaos.shop import bank, coupons, ledger, notices, read_models, rentals, shop
 from tests.faults.chaos.shop.bugs import plant
 from tests.faults.chaos.shop.endpoints import Endpoints
@@ -29,6 +28,7 @@ from tests.faults.chaos.shop.site import (
     patiently,
 )
 from tests.support.lines import append_line
+from tests.support.postgres_modules import import_postgres
 from tests.support.processes import send_to_parent
 from tests.support.threads import BackgroundCall
 
