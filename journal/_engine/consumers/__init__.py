@@ -5,6 +5,7 @@ reader's main loop: it handles unread events and advances the cursor, after whic
 
 Each public call has a module here:
 
+    recover_entry   `recover`: checks the options, and chooses one of the next three
     recover         `recover` with a position: one walk of `recovery.walker`
     named_recovery  `recover` with a name: `rounds` until the first stop, on a cursor without an owner
     batch           `recover` with `keep_going`: owns the cursor, and runs the walk of `concurrent` until it is idle
