@@ -20,17 +20,18 @@ from journal._backends.lmdb.paths import has_journal
 from journal._backends.lmdb.store import LmdbStore
 from journal._base.format.records import LEVEL
 from journal._base.primitives.validation import check_bool
+from journal._base.support.imports import late_import
 from journal._engine.log import outbox
 from journal._engine.runtime.iterators import FiniteItems
 from journal._engine.runtime.options import checked_clock
-from journal._engine.runtime.paths import check_directory, is_postgres_url, late_postgres_import
+from journal._engine.runtime.paths import check_directory, is_postgres_url, requiring_postgres
 from journal.values import Cursor, Finding
 
 
 def init(path: str | os.PathLike[str]) -> None:
     """Create an empty journal. Raise `FileExistsError` if there already is one, or another process creates it first."""
     if is_postgres_url(path):
-        with late_postgres_import():
+        with requiring_postgres(), late_import():
             from journal._backends.postgres import migration, url  # noqa: PLC0415
         location = url.parse_url(path).location
         is_created = migration.init(path)
@@ -168,7 +169,7 @@ def move(
 def migrate(path: str | os.PathLike[str]) -> bool:
     """Check the format of an existing journal, and upgrade it if it's old. Return whether it was."""
     if is_postgres_url(path):
-        with late_postgres_import():
+        with requiring_postgres(), late_import():
             from journal._backends.postgres import migration  # noqa: PLC0415
         return migration.migrate(path)
     directory = check_directory(path)
@@ -181,7 +182,7 @@ def migrate(path: str | os.PathLike[str]) -> bool:
 
 def _endpoint(path: str | os.PathLike[str], *, readonly: bool = False) -> contextlib.closing[Any]:
     if is_postgres_url(path):
-        with late_postgres_import():
+        with requiring_postgres(), late_import():
             from journal._backends.postgres.endpoint import PostgresEndpoint  # noqa: PLC0415
         return contextlib.closing(PostgresEndpoint(path, readonly=readonly))
     return contextlib.closing(LmdbEndpoint(check_directory(path)))

@@ -10,7 +10,8 @@ from typing import Annotated, Any
 import typer
 
 from journal._base.codec.text import shell_text
-from journal._engine.runtime.paths import check_directory, is_postgres_url, late_postgres_import
+from journal._base.support.imports import late_import
+from journal._engine.runtime.paths import check_directory, is_postgres_url, requiring_postgres
 from journal.cli.exits import fail, handle_errors
 
 
@@ -20,7 +21,7 @@ class _Url(str):
     __slots__ = ()
 
     def __str__(self) -> str:
-        with late_postgres_import():
+        with requiring_postgres(), late_import():
             from journal._backends.postgres.url import parse_url  # noqa: PLC0415
         return parse_url(self).location
 
@@ -42,7 +43,7 @@ def shell_location(path: Path | str) -> str:
         return shell_text(f"./{path}" if str(path).startswith("-") else str(path))
     if path == os.environ.get("JOURNAL_URL"):
         return '"$JOURNAL_URL"'
-    with late_postgres_import():
+    with requiring_postgres(), late_import():
         from journal._backends.postgres.url import parse_url  # noqa: PLC0415
     return shell_text(parse_url(path).without_secrets())
 

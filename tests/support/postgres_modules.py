@@ -3,9 +3,10 @@
 import importlib
 from typing import Any
 
-from journal._engine.runtime.paths import late_postgres_import
+from journal._base.support.imports import late_import
+from journal._engine.runtime.paths import requiring_postgres
 
 
 def import_postgres(module: str) -> Any:
-    with late_postgres_import():
+    with requiring_postgres(), late_import():
         return importlib.import_module(f"journal._backends.postgres.{module}")

@@ -20,6 +20,7 @@ def late_import() -> contextlib.AbstractContextManager[object, None]:
     If another thread forked in the middle of an import, the child would inherit that module's lock without the thread
     that holds it, and would deadlock when it imported the module itself.
     """
+    # Return the lock itself. A generator that held it could be left suspended by a KeyboardInterrupt.
     return _lock
 
 

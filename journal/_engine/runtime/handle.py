@@ -23,6 +23,7 @@ from journal._base.format import records, tables
 from journal._base.primitives.requests import Context, Sleeper, Steps
 from journal._base.support.contexts import context_manager
 from journal._base.support.generics import T
+from journal._base.support.imports import late_import
 from journal._base.support.tracing import tracing_of
 from journal._engine.consumers.loop import stop_all
 from journal._engine.effects.calls import Progress
@@ -33,7 +34,7 @@ from journal._engine.runtime.background_writes import BackgroundWrites
 from journal._engine.runtime.error_hook import call_on_error
 from journal._engine.runtime.group_commit import GroupCommit
 from journal._engine.runtime.options import OpenOptions, check_options, checked_clock, open_store
-from journal._engine.runtime.paths import is_postgres_url, late_postgres_import
+from journal._engine.runtime.paths import is_postgres_url, requiring_postgres
 from journal._engine.runtime.singleflight import SingleFlight, current_scope
 from journal._engine.runtime.state_cache import StateCache
 from journal._engine.runtime.threads import BoundedPool, ThreadPool, Wakeup
@@ -237,7 +238,7 @@ class Handle:
         """Insert an entry into the outbox, in the transaction of `connection`."""
         self._check_has_outbox(connection)
         self.type_check.enforce()
-        with late_postgres_import():
+        with requiring_postgres(), late_import():
             from journal._backends.postgres.outbox import insert  # noqa: PLC0415
         insert(cast("PostgresStore", self.store), connection, entry)
 
@@ -246,7 +247,7 @@ class Handle:
         self._check_has_outbox(connection)
         if self.type_check.is_pending:
             await self.read_async(self.type_check.enforce, is_long=True)
-        with late_postgres_import():
+        with requiring_postgres(), late_import():
             from journal._backends.postgres.outbox import insert_async  # noqa: PLC0415
         await insert_async(cast("PostgresStore", self.store), connection, entry)
 

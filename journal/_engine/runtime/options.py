@@ -13,11 +13,12 @@ from journal._backends.lmdb.store import LmdbStore
 from journal._backends.memory import MemoryStore
 from journal._base import storage
 from journal._base.primitives.validation import check_bool, check_choice, check_function, check_int, check_time
+from journal._base.support.imports import late_import
 from journal._base.support.sizes import MAP_BYTES_MAX, MAP_BYTES_MIN
 from journal._engine.log import hooks
 from journal._engine.log.tag_declarations import Tag
 from journal._engine.logging.log_writer import check_logger
-from journal._engine.runtime.paths import check_directory, is_postgres_url, late_postgres_import
+from journal._engine.runtime.paths import check_directory, is_postgres_url, requiring_postgres
 from journal._engine.runtime.type_check import CheckTypes
 from recovery.retry import Duration
 
@@ -94,7 +95,7 @@ def open_store(options: OpenOptions, wait_timeout: float, now: Callable[[], int]
     """Open the store that `options.path` names."""
     path, readonly, create = options.path, options.readonly, options.create
     if is_postgres_url(path):
-        with late_postgres_import():
+        with requiring_postgres(), late_import():
             from journal._backends.postgres.store import PostgresStore  # noqa: PLC0415
         return PostgresStore(
             path,

@@ -8,8 +8,6 @@ import re
 from collections.abc import Iterator
 from typing import Any, TypeGuard
 
-from journal._base.support.imports import late_import
-
 
 def is_postgres_url(path: object) -> TypeGuard[str]:
     """Return whether a location names a PostgreSQL journal. SQLAlchemy's driver suffix is allowed."""
@@ -17,11 +15,10 @@ def is_postgres_url(path: object) -> TypeGuard[str]:
 
 
 @contextlib.contextmanager
-def late_postgres_import() -> Iterator[None]:
-    """Act like `late_import` for modules of the PostgreSQL store, and name the extra if it is not installed."""
+def requiring_postgres() -> Iterator[None]:
+    """Name the extra to install if the block fails to import a module of the PostgreSQL store."""
     try:
-        with late_import():
-            yield
+        yield
     except ImportError as error:
         raise ImportError(
             "a PostgreSQL journal needs psycopg. Install effect-journal with its [postgres] extra."
