@@ -122,7 +122,9 @@ class OutageSimulation(TimedSimulation):
             if order.is_healthy:
                 self.log(f"{order.stream} arrives, and is healthy")
         self.sleep(END_SECONDS - self._seconds)
-        while self._seconds < END_SECONDS + SPARE_SECONDS and self._is_behind_twin():
+        # A gateway that hangs may get every order's first text before any second one, and that takes longer.
+        rounds = len(self._orders) / self._plan.concurrency if self._plan.has_slow_requests else 0
+        while self._seconds < END_SECONDS + SPARE_SECONDS + rounds * self._timeout and self._is_behind_twin():
             self.sleep(1)
 
     def _is_behind_twin(self) -> bool:
