@@ -7,11 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.docs.cron.providers import Bank, MailServer, mail_server
-from tests.integration.docs.pages import (
-    ROOT,
-    edit,
-    write_files,
-)
+from tests.integration.docs.pages import ROOT, edit
 from tests.support.http_server import serving
 
 
@@ -20,10 +16,9 @@ def mail(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[MailServer
     """Change to a directory with both scripts, and provide their mail server."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
-    write_files(ROOT / "docs/start/tutorial.md")
-    shutil.copy(ROOT / "docs/examples/cron/payouts.py", ".")
     with mail_server() as server:
         for script in ("newsletter.py", "payouts.py"):
+            shutil.copy(ROOT / "docs/examples/cron" / script, ".")
             edit(script, '"localhost", 8025', f'"127.0.0.1", {server.port}')
         yield server
 

@@ -1,4 +1,4 @@
-"""Run the tutorial's script for cron against a mail server that kills it or fails."""
+"""Run the newsletter's script for cron against a mail server that kills it or fails."""
 
 import signal
 import subprocess
@@ -6,22 +6,20 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.docs.cron.jobs import follow, kill_script, run_killable
+from tests.integration.docs.cron.jobs import kill_script, run_killable
 from tests.integration.docs.cron.providers import MailServer, at_call, hang_up
-from tests.integration.docs.pages import ROOT, read_blocks, run_commands
 from tests.support import cli
 from tests.support.platforms import needs_signals
 
 pytestmark = needs_signals
 
-PAGE = ROOT / "docs/start/tutorial.md"
-CREATE, KILL, RESEND = [block for block in read_blocks(PAGE) if block.language == "console" and "news" in block.text]
 ANN, BOB, CAT = EVERYONE = ["ann@example.com", "bob@example.com", "cat@example.com"]
 
 
 @pytest.fixture
 def server(mail: MailServer) -> MailServer:
-    run_commands(CREATE)
+    cli.run("init", "news.journal")
+    Path("customers.txt").write_text("".join(f"{address}\n" for address in EVERYONE), encoding="utf-8")
     return mail
 
 
@@ -32,10 +30,14 @@ def run_script() -> subprocess.CompletedProcess[str]:
 def test_mail_that_a_kill_has_lost_is_reported_and_only_sent_once_resolved(server: MailServer) -> None:
     server.hook = at_call(2, "before", kill_script)
 
-    follow(KILL)
+    assert run_script().returncode == -signal.SIGKILL
+    rerun = run_script()
+    assert rerun.returncode == 1
+    assert rerun.stdout.startswith(f"uncertain: effect ('mail', '2030-01', '{BOB}')")
     assert server.addresses() == [ANN, CAT]
 
-    follow(RESEND)
+    cli.run("resolve", "news.journal", f'["mail","2030-01","{BOB}"]', "--not-performed", "--reason", "not in the log")
+    assert run_script().returncode == 0
     assert server.addresses() == EVERYONE
 
 
