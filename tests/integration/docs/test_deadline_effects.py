@@ -1,5 +1,6 @@
 """Check the advice of the guide to sagas for a deadline whose effect is urgent."""
 
+import shutil
 from collections.abc import Iterator
 from datetime import timedelta
 from functools import partial
@@ -13,7 +14,7 @@ import pytest
 import journal
 from journal.testing import ManualClock, pass_time
 from tests.integration.docs.listings import listings
-from tests.integration.docs.pages import edit
+from tests.integration.docs.pages import ROOT, edit
 
 GRANT = "grant issue-7"
 REVOCATION = "revoke end-7"
@@ -22,6 +23,7 @@ SHIFT = timedelta(hours=8)
 
 @pytest.fixture(autouse=True)
 def _files(tmp_path: Path) -> Iterator[None]:
+    shutil.copy(ROOT / "docs/examples/badges.py", tmp_path)
     with listings("guides/sagas.md", tmp_path):
         yield
 

@@ -56,9 +56,9 @@ def test_batch_cannot_be_started_again(sellers: list[str]) -> None:
 @pytest.mark.parametrize("has_handler, finished", [(True, [{"ann": "failed", "bob": "paid"}]), (False, [])])
 def test_batch_with_a_failed_payout_finishes_only_with_the_handler(has_handler: bool, finished: list[object]) -> None:
     if not has_handler:
-        edit("payouts.py", "on_permanent_failure=lambda error: [failed],", "")
+        edit("payouts.py", "on_permanent_failure=lambda _: [failed],", "")
     payouts = import_module("payouts")
-    payouts.bank.deliver = Mock(side_effect=[payouts.AccountClosed, "receipt"])
+    payouts.bank.deliver = Mock(side_effect=[payouts.AccountClosedError, "receipt"])
 
     assert pay(["ann", "bob"]) == finished
 
@@ -73,7 +73,7 @@ class Bank:
     def deliver(self, key: tuple[str, str]) -> str:
         seller = seller_of(key)
         if seller in self.closed:
-            raise import_module("payouts").AccountClosed
+            raise import_module("payouts").AccountClosedError
         self.paid.append(seller)
         return "receipt"
 
