@@ -8,11 +8,12 @@ from functools import partial
 from itertools import islice
 from typing import Any, Final, TypeVar
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from journal._base import storage
 from journal._base.format import packing, tables
-from journal._base.format.records import LoggedEffectRow, LostRow
+from journal._base.format.records import LoggedEffectRow, LostRow, RestoredRow
 from journal._base.primitives.requests import Context, Log, Read, Steps
 from journal._base.primitives.validation import check_bool, check_choice, check_int, check_iterable, nanoseconds
 from journal._base.support.times import to_datetime
@@ -86,37 +87,18 @@ def confirm_restored(
         allowed = None if restore.confirmed_at else max_missing  # Once effects run, any further line helps.
         are_complete = yield from _remember_logged(partial(read_logged, ctx.store, files, allowed))
     now = max(ctx.now(), 1)  # A `confirmed_at` of 0 means unconfirmed.
-    until = min(now + window, packing.TIME_MAX) if window else 0
-
-    def confirm(reader: storage.Reader, _: Any = None) -> storage.Write:
-        row = storage.read_restored(reader)
-        # If the server has failed over again since we stored the logged effects, it may have lost
-        # some of them. Confirming that newer restore would let those effects run a second time.
-        if row is None or row.restore_id != restore.restore_id:
-            return storage.Write()
-        confirmed = row
-        if not row.confirmed_at:
-            confirmed = replace(confirmed, confirmed_at=now, confirmed_head=reader.head(), look_up_until=until)
-        elif look_up_for is not None:  # A later confirmation changes only what its caller has passed.
-            confirmed = replace(confirmed, look_up_until=until)
-        if files:
-            confirmed = replace(confirmed, log_readings=row.log_readings + 1)
-        if are_complete and not row.log_readings:  # Further files can only be checked together with the earlier ones.
-            confirmed = replace(confirmed, has_complete_logs=True)
-        if trust_lookups is not None:
-            confirmed = replace(confirmed, trusts_lookups=trust_lookups)
-        # Cover only the events that are stored now. The service may later append a different event
-        # with the ID of a lost one, and passing its effects as already done would lose them.
-        if pass_logged:
-            confirmed = replace(confirmed, passes_logged_through=reader.head())
-        if ignored:  # For the same reason, this covers only the events that are stored now.
-            limits = dict.fromkeys(ignored, through or reader.head())
-            confirmed = replace(confirmed, ignored_changes=row.ignored_changes | limits)
-        if confirmed == row:
-            return storage.Write()
-        rows = [(tables.RESTORED_KEY, packing.encode(confirmed))]
-        return storage.Write(rows=rows, answer=True)
-
+    confirm = _Confirmation(
+        restore_id=restore.restore_id,
+        at=now,
+        look_up_until=min(now + window, packing.TIME_MAX) if window else 0,
+        has_look_up_for=look_up_for is not None,
+        has_logs=bool(files),
+        are_logs_complete=are_complete,
+        trust_lookups=trust_lookups,
+        pass_logged=pass_logged,
+        ignored=ignored,
+        through=through,
+    ).decide
     preview = yield from Read(confirm)
     if not preview.answer:  # Nothing would change, so the writer lock is not needed.
         return False
@@ -128,6 +110,54 @@ def confirm_restored(
     yield Log("info", "journal_confirmed", {"restore_id": restore.restore_id, "head": restore.head})
     yield from resolutions.wake_held_events(ctx)
     return True
+
+
+class _Confirmation(Struct, frozen=True, kw_only=True):
+    """What one call of `confirm_restored` adds to the row of a restore."""
+
+    restore_id: str
+    at: int
+    look_up_until: int
+    has_look_up_for: bool
+    has_logs: bool
+    are_logs_complete: bool
+    trust_lookups: bool | None
+    pass_logged: bool
+    ignored: list[str]
+    through: int | None
+
+    def decide(self, reader: storage.Reader, _: Any = None) -> storage.Write:
+        """Return the write that stores the confirmation. Its `answer` is true if it changes anything."""
+        row = storage.read_restored(reader)
+        # If the server has failed over again since we stored the logged effects, it may have lost
+        # some of them. Confirming that newer restore would let those effects run a second time.
+        if row is None or row.restore_id != self.restore_id:
+            return storage.Write()
+        confirmed = self._applied_to(row, reader)
+        if confirmed == row:
+            return storage.Write()
+        return storage.Write(rows=[(tables.RESTORED_KEY, packing.encode(confirmed))], answer=True)
+
+    def _applied_to(self, row: RestoredRow, reader: storage.Reader) -> RestoredRow:
+        if not row.confirmed_at:
+            row = replace(row, confirmed_at=self.at, confirmed_head=reader.head(), look_up_until=self.look_up_until)
+        elif self.has_look_up_for:  # A later confirmation changes only what its caller has passed.
+            row = replace(row, look_up_until=self.look_up_until)
+        # Further files can only be checked together with the earlier ones.
+        if self.are_logs_complete and not row.log_readings:
+            row = replace(row, has_complete_logs=True)
+        if self.has_logs:
+            row = replace(row, log_readings=row.log_readings + 1)
+        if self.trust_lookups is not None:
+            row = replace(row, trusts_lookups=self.trust_lookups)
+        # Cover only the events that are stored now. The service may later append a different event
+        # with the ID of a lost one, and passing its effects as already done would lose them.
+        if self.pass_logged:
+            row = replace(row, passes_logged_through=reader.head())
+        if self.ignored:  # For the same reason, this covers only the events that are stored now.
+            limits = dict.fromkeys(self.ignored, self.through or reader.head())
+            row = replace(row, ignored_changes=row.ignored_changes | limits)
+        return row
 
 
 def check_ignored(ignore_changes: Iterable[str], through: int | None) -> list[str]:
