@@ -71,11 +71,9 @@ def check_shape(value: Any, *, is_stored: bool) -> bool:
                     below[identity][2] += occurrences
                 elif kind is dict:
                     below[identity] = [item.values(), item, occurrences]
-                elif kind in whole_structs:
-                    below[identity] = [astuple(item), (), occurrences]
                 elif kind is list or isinstance(item, tuple):
                     below[identity] = [item, (), occurrences]
-                elif isinstance(item, Struct) and not item.__struct_config__.omit_defaults:
+                elif kind in whole_structs or (isinstance(item, Struct) and not item.__struct_config__.omit_defaults):
                     whole_structs.add(kind)
                     below[identity] = [astuple(item), (), occurrences]
                 elif not (isinstance(item, Enum) and type(item.value) in LEAVES):
@@ -84,22 +82,26 @@ def check_shape(value: Any, *, is_stored: bool) -> bool:
                     is_known &= is_complete
             parts += len(items) * occurrences
             chars += own_chars * occurrences
-        if depth and id(value) in below:  # It contains itself.
-            raise ValueRejectedError(TOO_DEEP)
-        if parts > VALUE_PARTS_MAX:
-            raise ValueRejectedError(
-                f"value is too large: it has over {VALUE_PARTS_MAX:,} parts, counting every use of a shared part",
-                "check it for a cycle, or for nested references to one object, such as YAML's aliases",
-            )
-        if chars > chars_max:
-            raise ValueRejectedError(
-                f"value is too large: it has over {chars_max:,} bytes of text",
-                "store large content elsewhere, and refer to it by an ID",
-            )
+        contains_itself = depth > 0 and id(value) in below
+        if contains_itself or parts > VALUE_PARTS_MAX or chars > chars_max:
+            raise ValueRejectedError(TOO_DEEP) if contains_itself else _too_large(parts, chars_max)
         if not below:
             return is_known
         level = below.values()
     return False
+
+
+def _too_large(parts: int, chars_max: int) -> ValueRejectedError:
+    """Return the error for a value that has too many parts, or else too much text."""
+    if parts > VALUE_PARTS_MAX:
+        return ValueRejectedError(
+            f"value is too large: it has over {VALUE_PARTS_MAX:,} parts, counting every use of a shared part",
+            "check it for a cycle, or for nested references to one object, such as YAML's aliases",
+        )
+    return ValueRejectedError(
+        f"value is too large: it has over {chars_max:,} bytes of text",
+        "store large content elsewhere, and refer to it by an ID",
+    )
 
 
 def _text_size(columns: Columns) -> int:
