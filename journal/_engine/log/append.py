@@ -129,11 +129,10 @@ def commit_operations(
         conflict = None
         tagging = storage.Write()  # If the tags raise, there is a conflict and nothing is written.
         try:
-            tagging = yield from tags.prepare(ctx, hooks, new, are_new=are_new)
+            # If the server has failed over without this handle knowing, a stream may be held although we have no
+            # guard. The write then fails on its `restored_at`.
+            tagging = yield from tags.prepare(ctx, hooks, new, restored_at, are_new=are_new)
             guards |= tagging.guards
-            # If the server has failed over without this handle knowing, a stream may be held although we have no guard.
-            if tagging.restored_at is None:
-                tagging.restored_at = restored_at
         except InvalidOperationError:
             # A tag must not fail an event that turns out to be a repeat.
             conflict = yield from Read(partial(_find_conflict, guards))
@@ -191,9 +190,8 @@ def commit_operations(
         are_new = were_epochs_current
         if is_indivisible and results:
             _check_whole_repeat(results.values(), new)
-        if are_new and new and hold_guards:
-            hold_guards = yield from _pass_holds(ctx, new, used_streams, {key: reply.rows[key] for key in hold_guards})
         if are_new and new:
+            hold_guards = yield from _pass_holds(ctx, new, used_streams, {key: reply.rows[key] for key in hold_guards})
             tag_deadline = tags.check_deadline(ctx, hooks, new, tag_deadline)
     return [results[each] for each in operations]
 

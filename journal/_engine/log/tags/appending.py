@@ -21,11 +21,15 @@ _EXTRA_VALUES_MAX: Final = 50_000
 """The values that one write may have beyond one for each event and tag. A far larger write would always time out."""
 
 
-def prepare(ctx: Context, hooks: Hooks, events: Sequence[NewOperation], *, are_new: bool) -> Steps[Write]:
+def prepare(
+    ctx: Context, hooks: Hooks, events: Sequence[NewOperation], restored_at: int, *, are_new: bool
+) -> Steps[Write]:
     """Return the `guards`, `tags` and `restored_at` for the write of some events.
 
     The tags that the handle lacks are marked as behind only once a conflict has shown that the events `are_new`, so
     that a repeated append causes no build.
+
+    `restored_at` is the store's value from before the caller chose its own guards.
 
     Raises:
         InvalidOperationError: The function of a tag has failed for an event, or the events have too many values.
@@ -35,7 +39,8 @@ def prepare(ctx: Context, hooks: Hooks, events: Sequence[NewOperation], *, are_n
         yield from _mark_lacking(ctx, hooks, events)
     seen = hooks.seen_tags
     if seen is None or seen.restored_at != ctx.store.restored_at or _find_lacking(hooks, events, seen.required):
-        return Write({TAG_COMPLETE: 0}, tags=keys)  # This holds only in a journal that has no tags.
+        # This guard holds only in a journal that has no tags.
+        return Write({TAG_COMPLETE: 0}, tags=keys, restored_at=restored_at)
     # The position alone isn't enough. After a failover, another process can store a different list of tags at
     # the same position. Our guard would still hold, and we would append events that those tags never find.
     return Write({TAG_COMPLETE: seen.position}, tags=keys, restored_at=seen.restored_at)
