@@ -49,17 +49,21 @@ def defaults_of(cls: Any) -> dict[str, object]:
             elif field.default_factory is not dataclasses.MISSING:
                 defaults[field.name] = Factory(field.default_factory)
     elif hasattr(cls, "__attrs_attrs__"):
-        attr = sys.modules["attr"]
-        for attribute in cls.__attrs_attrs__:
-            if isinstance(attribute.default, attr.Factory):
-                defaults[attribute.name] = Factory(attribute.default.factory)
-            elif attribute.default is not attr.NOTHING:
-                defaults[attribute.name] = attribute.default
+        defaults = _attrs_defaults(cls)
     elif hasattr(cls, "__optional_keys__"):  # a TypedDict
         defaults = dict.fromkeys(cls.__optional_keys__, msgspec.UNSET)
     else:  # a NamedTuple
         defaults = getattr(cls, "_field_defaults", {})
     return defaults
+
+
+def _attrs_defaults(cls: Any) -> dict[str, object]:
+    attr = sys.modules["attr"]
+    return {
+        each.name: Factory(each.default.factory) if isinstance(each.default, attr.Factory) else each.default
+        for each in cls.__attrs_attrs__
+        if each.default is not attr.NOTHING
+    }
 
 
 def is_generated(default: object, annotation: Any) -> bool:
