@@ -103,12 +103,15 @@ def test_logs_alone_tell_who_cancelled_an_order_and_which_orders_expired(log: ob
         j.execute(cancel_order, "order-1", key="cancel-1", actor="ann")
         j.execute(cancel_order, "order-3", key="cancel-3", actor="support")
         pass_time(j, clock, timedelta(hours=1))
-    changes = runpy.run_path("changes.py")["changes"]
 
-    with LOG.open(encoding="utf-8") as lines:
-        found = list(changes(lines, "Cancelled"))
+    lines = map(json.loads, LOG.read_text(encoding="utf-8").splitlines())
+    cancellations = [line for line in lines if line.get("event_type") == "Cancelled"]
 
-    assert found == ["order-1: ann in cancel_order", "order-3: support in cancel_order", "order-2: a timer"]
+    assert [(line["stream"], line["actor"], line.get("command"), line.get("via")) for line in cancellations] == [
+        ("order-1", "ann", "cancel_order", None),
+        ("order-3", "support", "cancel_order", None),
+        ("order-2", "bob", None, "timer"),
+    ]
     assert run("audit", "logs", "shop.journal", LOG, "--complete").exit_code == 0
 
 
