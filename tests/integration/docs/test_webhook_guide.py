@@ -385,7 +385,7 @@ def test_live_tenants_are_served_for_forty_days_and_the_disk_is_flat_once_the_al
     edit("sender.py", "=MIRROR", "=MIRROR, clock=lambda: time.time_ns() + os.path.getsize('days') * 86_400 * 10**9")
     edit("sender.py", "= 24 * 3600", "= 0.2")
     edit("deliveries.py", "days=3", "days=100")  # The alarm has to come from the oldest event's wait.
-    edit("deliveries.py", "timeout(30)", "timeout(2 if tenant == 'hanging' else 30)")
+    edit("deliveries.py", "timeout(30)", "timeout(2 if endpoint.name == 'hanging' else 30)")
     edit("sender.py", "initial=0.02, maximum=0.02", "initial=1, maximum=1")
 
     def now() -> int:
