@@ -180,6 +180,8 @@ class ShopSimulation(Simulation):
             self._deploy: (0, 2),
             self._silence: (0,),
         }
+        if "race_firing" in self._settings:  # Only the search for a planted bug needs this.
+            service[self._race_firing] = ()
         return service | operator | faults
 
     def _store_log_secret(self) -> None:
@@ -276,6 +278,14 @@ class ShopSimulation(Simulation):
             if is_close and len(self.requests) < REQUESTS_MAX:
                 key = f"request-{len(self.requests)}"
                 self._send(Request(key, _payment(timer.stream, key)))
+
+    def _race_firing(self) -> None:
+        """Cancel a timer that is due, without appending anything, while a worker fires it."""
+        for timer in self._model.pending:
+            if timer.due <= self.seconds and len(self.requests) < REQUESTS_MAX:
+                self._fire_timers()
+                self._send(Request(f"request-{len(self.requests)}", [Cancel(timer.stream, None)], is_direct=True))
+                return
 
     def _send(self, request: Request) -> None:
         process = self.any_process()
