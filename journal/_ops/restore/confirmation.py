@@ -87,7 +87,7 @@ def confirm_restored(
         allowed = None if restore.confirmed_at else max_missing  # Once effects run, any further line helps.
         are_complete = yield from _remember_logged(partial(read_logged, ctx.store, files, allowed))
     now = max(ctx.now(), 1)  # A `confirmed_at` of 0 means unconfirmed.
-    confirm = _Confirmation(
+    confirm = _ConfirmationRequest(
         restore_id=restore.restore_id,
         at=now,
         look_up_until=min(now + window, packing.TIME_MAX) if window else 0,
@@ -112,7 +112,7 @@ def confirm_restored(
     return True
 
 
-class _Confirmation(Struct, frozen=True, kw_only=True):
+class _ConfirmationRequest(Struct, frozen=True, kw_only=True):
     """What one call of `confirm_restored` adds to the row of a restore."""
 
     restore_id: str
