@@ -40,7 +40,7 @@ _PASS_LOGGED: Final = Remedy(
     "confirm_restored",
     "To resolve those effects together, first let the consumers and recover() continue past them. "
     "That doesn't work if intents is a generator, whose effects you have to resolve as they come up. "
-    "Do so only if no new event has the ID of a lost one, and no effect needs a lost result",
+    "Do so only if no different request has reused a lost event's ID, and no effect needs a lost result",
     {"pass_logged": True},
     "in the old logs",
 )
