@@ -4,6 +4,7 @@ Only their providers are replaced. The other listings of the guides to sagas and
 """
 
 import asyncio
+import shutil
 import sys
 from collections.abc import Iterator, Mapping
 from datetime import timedelta
@@ -209,6 +210,7 @@ def test_billing_sends_each_notice_once_or_lists_it(monkeypatch: pytest.MonkeyPa
 
 @pytest.fixture
 def badges(tmp_path: Path) -> Iterator[Any]:
+    shutil.copy(ROOT / "docs/examples/badges.py", tmp_path)
     with listings("guides/sagas.md", tmp_path):
         yield import_module("badges")
 
