@@ -665,9 +665,12 @@ def test_hook_exception_does_not_fail_concurrent_appends(open_journal: Open, rai
 @pytest.mark.parametrize(
     "call", ["head", "append", "load", "close", "stats", "save_cursor", "read", "verify", "effects"]
 )
-@pytest.mark.parametrize("hook", ["validate", "authorize", "initial", "apply", "upcast"])
+@pytest.mark.parametrize(
+    "hook",
+    # In a checkout, the digest of a reducer that refers to a handle covers the library's code too.
+    ["validate", "authorize", "upcast", *(pytest.param(each, marks=pytest.mark.slow) for each in ("initial", "apply"))],
+)
 def test_hook_that_calls_the_journal_is_rejected(open_journal: Open, hook: str, call: str) -> None:
-
     def call_journal(*given: Any) -> Any:
         calls: dict[str, Callable[[], Any]] = {
             "append": lambda: j.append("s", {"n": 5}, op_id="5"),

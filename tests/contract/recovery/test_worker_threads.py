@@ -207,6 +207,7 @@ with journal.open(":memory:") as j:
 
 
 @needs_fork
+@pytest.mark.slow
 def test_child_that_returns_from_an_effect_does_not_run_other_effects():
     command = [sys.executable, "-c", FORKING_EFFECTS]
     output = subprocess.check_output(command, timeout=TIMEOUT_SECONDS)
