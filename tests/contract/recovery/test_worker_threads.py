@@ -14,8 +14,9 @@ import pytest
 
 import journal
 from journal import Intent
+from journal.errors import EffectInFlightError
 from tests.support.platforms import needs_fork
-from tests.support.stubs import RecordingLogger, Stub
+from tests.support.stubs import RecordingLogger, Stub, unused
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_until
 
 EVENTS = 16
@@ -127,6 +128,30 @@ def test_blocked_logger_does_not_keep_other_outcomes_from_being_committed():
         write_line.open()
 
         assert call.result().ran == EVENTS
+
+
+@pytest.mark.parametrize(
+    "wait, error_type",
+    [
+        (lambda j, key: j.close(), RuntimeError),
+        (lambda j, key: j.effect(key, run=unused()), EffectInFlightError),
+    ],
+    ids=["close", "effect"],
+)
+def test_logger_that_would_wait_for_its_own_event_gets_an_error(wait, error_type):
+    errors = []
+
+    def note(line):
+        if line.event == "effect_intended":
+            with pytest.raises(error_type) as caught:
+                wait(j, line.values["key"])
+            errors.append(caught.value)
+
+    j = opened(RecordingLogger(note))
+    call = BackgroundCall(lambda: recover(j, lambda event: [Intent(event.stream, Stub("proof"))]))
+
+    assert call.result().ran == len(errors) == EVENTS
+    j.close()  # If the walk hangs, a `with` block would hang here too.
 
 
 @pytest.mark.parametrize("gets_one_first", [False, True])
