@@ -485,6 +485,7 @@ def test_value_may_start_with_a_hyphen(path: Path, reason: list[str]) -> None:
     assert run("erase", path, "--stream", "visitors", *reason).exit_code == 0
 
 
+@pytest.mark.slow
 def test_corrupt_cursor_is_deleted_with_force(tmp_path: Path) -> None:
     with journal.open(tmp_path, create=True) as j:
         j.save_cursor("mail", 0)

@@ -100,6 +100,7 @@ def test_status_says_that_the_process_may_run_older_code(
 
 @pytest.mark.postgres
 @with_one_or_several_workers
+@pytest.mark.slow
 def test_two_old_processes_do_not_pass_the_cursor_back_and_forth(releases: Open, concurrency: int) -> None:
     owner_errors, standby_errors = Stub(None), Stub(None)
     owner, standby = releases(OLD_EVENTS, on_error=owner_errors), releases(OLD_EVENTS, on_error=standby_errors)
@@ -116,6 +117,7 @@ def test_two_old_processes_do_not_pass_the_cursor_back_and_forth(releases: Open,
 
 
 @pytest.mark.postgres
+@pytest.mark.slow
 def test_new_release_that_is_stuck_backs_off_although_an_old_one_takes_over(releases: Open) -> None:
     old_errors, new_errors = Stub(None), Stub(None)
     old, new = releases(OLD_EVENTS, on_error=old_errors), releases(NEW_EVENTS, on_error=new_errors)

@@ -183,6 +183,7 @@ def fail_one_by_one(payroll: Payroll, wages: list[str]) -> None:
 
 
 @pytest.mark.parametrize("throttle", [RetryAfter, QuotaExceeded])
+@pytest.mark.slow
 def test_throttled_tenants_do_not_stop_the_healthy_ones(payroll: Payroll, throttle: type[RetryAfter]) -> None:
     payroll.options = {"idempotent": KEYS, "reconcile": "repeat"}
     payroll.freeze(*TENANTS, error=throttle(HOUR))
@@ -211,6 +212,7 @@ def test_brief_outage_does_not_make_throttled_tenants_count_for_the_in_doubt_lim
         payroll.wait_for("healthy 1")
 
 
+@pytest.mark.slow
 def test_throttled_tenants_whose_lookups_are_throttled_too_do_not_stop_the_healthy_ones(payroll: Payroll) -> None:
     def is_cancelled() -> bool:
         return bool(payroll.calls) and payroll.calls[-1] in TENANTS
@@ -229,6 +231,7 @@ def test_throttled_tenants_whose_lookups_are_throttled_too_do_not_stop_the_healt
         payroll.wait_for("healthy 1")
 
 
+@pytest.mark.slow
 def test_throttle_does_not_hide_an_earlier_timeout_from_the_in_doubt_limit(payroll: Payroll) -> None:
     payroll.options = {"idempotent": KEYS, "reconcile": "repeat"}
     payroll.freeze(*TENANTS, error=TimeoutError())
