@@ -375,7 +375,7 @@ def test_returning_not_performed_or_generator_is_rejected(j: Journal, returned: 
     with pytest.raises(TypeError):
         j.step("s", lambda: returned)
 
-    assert effect.value.reason == "proof-rejected"
+    assert effect.value.reason == "run-failed"
     assert phases(j, "e") == phases(j, "r") == ["intent", "released"]
 
 
@@ -393,7 +393,7 @@ def test_sync_api_rejects_returned_coroutine(path: Path) -> None:
         with pytest.raises(TypeError):
             j.step("s", lambda: charge(7), returns=str)
 
-    assert caught.value.reason == "proof-rejected"
+    assert caught.value.reason == "run-failed"
 
 
 def test_returned_future_is_rejected(j: Journal) -> None:

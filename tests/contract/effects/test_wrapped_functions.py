@@ -8,14 +8,14 @@ from typing import Any
 import pytest
 
 import journal
-from journal import EffectFailedError, EffectUnresolvedError, Intent, Journal
-from tests.support.journals import phases
+from journal import EffectUnresolvedError, Intent, Journal, NotPerformed
+from tests.support.stubs import Stub
 
 
 @pytest.fixture
 def j() -> Iterator[Journal]:
     """Use the sync API, because the async one would await the coroutines."""
-    with journal.open(":memory:") as opened:
+    with journal.open(":memory:", grace=0) as opened:
         yield opened
 
 
@@ -52,15 +52,15 @@ class LazySender:
         yield "sent"
 
 
-@pytest.mark.parametrize("idempotent", [False, "forever"])
+@pytest.mark.parametrize("options", [{"idempotent": "forever"}, {"reconcile": Stub(NotPerformed())}])
 @pytest.mark.parametrize("body", [send_async, send_lazily, stream])
-def test_body_that_never_started_runs_after_a_fix(j: Journal, body: Any, idempotent: Any) -> None:
+def test_body_that_never_started_runs_after_a_fix(j: Journal, body: Any, options: Any) -> None:
     def deploy(send: Any) -> None:
-        j.recover(0, intents=lambda event: [Intent("mail", functools.partial(send, event.data), idempotent=idempotent)])
+        j.recover(0, intents=lambda event: [Intent("mail", functools.partial(send, event.data), **options)])
 
     j.append("orders", 1, op_id="a")
     deploy(traced(body))
-    assert phases(j, "mail") == ["intent", "failed"]
+    assert j.get_effect("mail").reason == "run-failed"
 
     deploy(blocking(send_async))
     assert j.result("mail") == "sent"
@@ -71,15 +71,11 @@ def test_body_that_ran_and_returned_a_coroutine_has_an_unknown_outcome(j: Journa
     async def charge() -> Any:
         return send_async(1)
 
-    with pytest.raises(EffectUnresolvedError):
-        j.effect("charge", run=charge)
+    with pytest.raises(EffectUnresolvedError, match=r"never awaited.*may have happened"):
+        j.effect("charge", run=charge, not_performed=TypeError, reconcile=Stub(None))
 
-
-def test_run_that_never_started_has_failed(j: Journal) -> None:
-    with pytest.raises(EffectFailedError, match="never awaited"):
-        j.effect("mail", run=functools.partial(traced(send_async), 1), reconcile=lambda: None)
-
-    assert j.effect("mail", run=lambda: "sent", reconcile=lambda: None)
+    j.effect("charge", run=Stub("again"), not_performed=TypeError, reconcile=Stub(None))
+    assert j.get_effect("charge").phase == "uncertain"
 
 
 @pytest.mark.parametrize("function", [send_lazily, stream, functools.partial(send_lazily), LazySender()])

@@ -1,6 +1,7 @@
 """An effect whose `run` has returned something that can't be stored."""
 
 from collections.abc import Callable
+from concurrent.futures import Future
 from datetime import timedelta
 from typing import Any
 from unittest import mock
@@ -12,6 +13,11 @@ from journal.errors import EffectConflictError
 from tests.support.stubs import Boom, Clock, Crash, Stub
 
 UNSTORABLE = object()
+
+
+class Response:
+    def __init__(self, status_code: int) -> None:
+        self.status_code = status_code
 
 
 def recover(j: Journal, run: Stub, **options: Any) -> Settled:
@@ -95,3 +101,32 @@ def test_crash_during_the_repeat_does_not_let_the_effect_give_up(open_journal: C
     recover(j, Stub(), reconcile=Stub(NotPerformed()), give_up_if=lambda: True)
 
     assert getattr(j.get_effect("ship"), "reason", None) == "proof-rejected"
+
+
+@pytest.mark.parametrize("status", [400, 401, 599])
+def test_error_response_is_looked_up_and_sent_again(open_journal, status) -> None:
+    j, lookup = open_journal(grace=0), Stub(NotPerformed())
+    stopped = recover(j, Stub(Response(status)), idempotent=False, reconcile=lookup).stopped
+    assert f"run returned a response with status {status}" in str(stopped.error)
+
+    assert recover(j, Stub("parcel-1"), idempotent=False, reconcile=lookup).stopped is None
+
+    assert (j.result("ship"), lookup.count) == ("parcel-1", 1)
+
+
+@pytest.mark.parametrize("result", [Response(200), Response(399), mock.NonCallableMock(spec=[], status=404), Future()])
+def test_other_result_that_cannot_be_stored_is_never_sent_again(open_journal, result) -> None:
+    j, run = open_journal(grace=0), Stub(result)
+
+    for _ in range(2):
+        assert recover(j, run, idempotent=False, reconcile=Stub(NotPerformed())).stopped
+
+    assert (run.count, j.get_effect("ship").reason) == (1, "proof-rejected")
+
+
+def test_error_response_to_a_repeat_does_not_hide_the_earlier_success(j: Journal) -> None:
+    recover(j, Stub(UNSTORABLE))
+
+    recover(j, Stub(Response(409)))
+
+    assert j.get_effect("ship").reason == "proof-rejected"
