@@ -370,6 +370,18 @@ def test_rejected_compaction_suggests_a_working_option(path: Path, prepare: Call
     assert run(*command, *shlex.split(f"--past-{option}")).exit_code == 0
 
 
+def test_stream_with_a_full_snapshot_is_left_to_the_service_that_has_its_reducer(tmp_path: Path) -> None:
+    """The reducer may have been edited since, and the snapshot would then keep the old result for good."""
+    count = journal.Reducer(int, lambda total, _: total + 1, int, snapshot_every=1)
+    with journal.open(tmp_path / "shop", create=True, state=count) as j:
+        j.append("orders", "placed", op_id="1")
+
+    result = run("store", "compact", tmp_path / "shop", "orders", "--through", 1)
+
+    assert result.exit_code == 2
+    assert "Call j.store.compact() in the service" in result.stderr
+
+
 def test_compact_warns_about_an_invalidated_cursor(path: Path) -> None:
     save_cursor(path)
 

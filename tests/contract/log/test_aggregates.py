@@ -147,12 +147,11 @@ def test_process_without_the_reducer_cannot_compact_its_state_away(open_journal:
         open_journal(state=other).store.compact("total:1", 1)
 
 
-@pytest.mark.parametrize("other", [NAMES, COUNTS], ids=["no reducer", "shorter prefix"])
-def test_snapshot_of_a_shorter_prefix_does_not_allow_compaction(open_journal: Open, other: Reducer) -> None:
+def test_snapshot_of_a_shorter_prefix_does_not_allow_compaction(open_journal: Open) -> None:
     for number, reducer in enumerate([TOTALS, COUNTS, COUNTS]):
         j = open_journal(state=reducer)
         j.append("total:1", Paid(5), op_id=str(number))
         j.close()
 
     with pytest.raises(InvalidCompactionError, match="prefix 'total:'"):
-        open_journal(state=other).store.compact("total:1", 1)
+        open_journal(state=COUNTS).store.compact("total:1", 1)

@@ -174,7 +174,7 @@ def test_corrupt_open_effect_blocks_compaction(j: Journal, corrupt: Corrupt, key
         j.store.compact("s", 2)
 
     assert caught.value.key == key
-    assert j.store.compact("s", 2, past_effects=[key]) == 2
+    assert j.store.compact("s", 2, past_effects=[key], past_state=True) == 2
 
 
 # Interrupted and concurrent calls

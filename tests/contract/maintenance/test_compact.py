@@ -480,21 +480,17 @@ def test_resend_ignores_map_order_and_number_spelling(
 SUM = Reducer(int, lambda total, entry: total + entry["n"], int, snapshot_every=3)
 
 
-def test_compact_without_reducer_cannot_pass_snapshot(open_journal: Callable[..., Journal]) -> None:
-    j = open_journal(state=SUM)
-    fill(j, 10)
-    j.close()
-    j = open_journal()
+def test_compact_without_reducer_does_not_trust_the_snapshot_of_older_code(open_journal) -> None:
+    doubled = Reducer(int, lambda total, entry: total + 2 * entry["n"], int, snapshot_every=3)
+    with open_journal(state=SUM) as j:
+        fill(j, 10)
 
-    with pytest.raises(InvalidCompactionError, match="past_state"):
-        j.store.compact("s", 10)
-    assert j.store.compact("s", 9) == 9
-    j.close()
-    j = open_journal(state=SUM)
+    with open_journal() as j, pytest.raises(InvalidCompactionError, match="with that reducer in state="):
+        j.store.compact("s", 9)
 
-    assert j.load("s").state == 55
-    j.append("s", {"n": 1}, op_id="new")
-    assert j.load("s").state == 56
+    with open_journal(state=doubled) as j:
+        assert j.store.compact("s", 9) == 9
+    assert open_journal(state=doubled).load("s").state == 110
 
 
 def test_discarding_state_requires_past_state(open_journal: Callable[..., Journal]) -> None:
