@@ -29,6 +29,12 @@ def apply(total, event):
 """
 ONE = "def worth(event): return 1"
 TWO = "def worth(event): return 2"
+CACHED = """
+class Cached:
+    __module__ = "collections"  # It stands for a library's class, whose code and attributes aren't in the digest.
+    def __init__(self, function): self.__wrapped__ = function
+    def __call__(self, event): return self.__wrapped__(event)
+"""
 
 # Each program counts an event once. It counts it twice if you replace the first text with the second.
 EDITS = {
@@ -45,6 +51,7 @@ EDITS = {
     "partial": ("1", "2", "worth = functools.partial(lambda event, rate: rate, rate=1)"),
     "comprehension": ("1", "2", "def worth(event): return sum(1 for _ in [event])"),
     "cache": ("1", "2", f"@functools.cache\n{ONE}"),
+    "wrapped": ("1", "2", f"{CACHED}@Cached\n{ONE}"),
     "dispatch": ("1", "2", "worth = functools.singledispatch(abs)\nworth.register(int, lambda event: 1)"),
     "handlers": ("1", "2", "handlers = {int: lambda event: 1}\ndef worth(event): return handlers[int](event)"),
     "method": ("1", "2", "class A:\n def a(self, e): return self.b\n b = property(lambda self: 1)\nworth = A().a"),
@@ -100,6 +107,13 @@ def test_edit_replays_a_stream_that_has_a_snapshot(deploy: Deploy, before: str, 
     edited, _ = deploy(source.replace(before, after))
 
     assert edited.load("s").state == 302
+
+
+def test_edit_to_an_apply_with_a_decorator_replays_the_stream(deploy: Deploy) -> None:
+    source = "import pydantic\n@pydantic.validate_call\ndef apply(total: int, event: int): return total + 1"
+    fill(deploy(source)[0], 151)
+
+    assert deploy(source.replace("1", "2"))[0].load("s").state == 302
 
 
 def test_edit_to_initial_replays_the_stream(deploy: Deploy) -> None:
@@ -250,14 +264,20 @@ def test_compacted_stream_continues_from_its_snapshot_after_an_edit(deploy: Depl
     assert (restarted.load("s").state, len(applied)) == (100 + 302, 51)
 
 
-@pytest.mark.parametrize("code", [b"", bytes([3, 10, *range(16)])], ids=["empty", "other-python"])
-def test_snapshot_whose_digest_cannot_be_compared_is_trusted(deploy: Deploy, code: bytes) -> None:
+def test_snapshot_without_a_digest_is_trusted(deploy: Deploy) -> None:
     old, _ = deploy(ONE)
     fill(old, 100)
-    snapshot = snapshot_of(old)
-    assert snapshot
-    save_snapshot(old, replace(snapshot, code=code))
+    save_snapshot(old, replace(snapshot_of(old), code=b""))
 
     j, applied = deploy(TWO)
 
     assert (j.load("s").state, applied) == (100, [])
+
+
+def test_edit_replays_a_snapshot_from_another_version_of_python(deploy: Deploy) -> None:
+    old, _ = deploy(ONE)
+    fill(old, 100)
+    snapshot = snapshot_of(old)
+    save_snapshot(old, replace(snapshot, code=bytes([3, 10]) + snapshot.code[2:]))
+
+    assert deploy(TWO)[0].load("s").state == 200
