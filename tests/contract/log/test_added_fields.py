@@ -1,11 +1,13 @@
 """A new field that an old worker would ignore is reported, and refused while another process is writing."""
 
+import contextlib
 from collections.abc import Callable
 from typing import Any, Literal
 
 import pytest
 
 from journal import Ignorable, Journal
+from tests.support.interpreter import Interpreter
 from tests.support.models import LIBRARIES, dataclass, struct
 
 Open = Callable[..., Journal]
@@ -73,3 +75,24 @@ def test_mark_does_not_cover_a_class_that_another_field_needs(open_journal: Open
 )
 def test_change_that_hides_nothing_from_the_old_release_is_not_reported(open_journal: Open, old: Any, new: Any) -> None:
     assert reported(open_journal, old, new) == []
+
+
+@pytest.mark.slow
+def test_field_that_only_a_running_service_lacks_is_not_new(open_journal: Open, path) -> None:
+    open_journal(events=struct("Payout", cents=int, iban=str)).close()
+    payout = struct("Payout", cents=int, iban=str, note=(Ignorable[str], ""))
+    with contextlib.closing(Interpreter()) as mailer:
+        mailer.run("import msgspec\nclass Payout(msgspec.Struct): cents: int")
+        mailer.run(f"j = journal.open({str(path)!r}, events=Payout)")
+
+        open_journal(events=payout).append("ann", payout(cents=1, iban="DE02"), op_id="1")
+
+        assert mailer.evaluate("[event.data.cents for event in j.read()]") == [1]
+
+
+def test_field_that_no_service_has_had_is_reported_alone(open_journal: Open) -> None:
+    open_journal(events=struct("Payout", cents=int, iban=str)).close()
+
+    (problem,) = reported(open_journal, struct("Payout", cents=int), struct("Payout", cents=int, iban=str, fee=FEE))
+
+    assert "adds Payout.fee, which" in problem
