@@ -127,6 +127,49 @@ def test_session_has_locked_its_changed_row_by_the_time_it_enqueues(j, postgres_
             check_second_request_waits()
 
 
+@pytest.mark.parametrize("hook", ["before_flush", "after_flush", "after_flush_postexec"])
+@pytest.mark.parametrize("kind", ["Session", "scoped_session", "AsyncSession"])
+def test_flush_hook_can_enqueue(j, postgres_url, postgres_server, hook, kind) -> None:
+    from sqlalchemy import NullPool, create_engine, event, orm, util
+    from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+
+    sql(postgres_url, "CREATE TABLE customer (id int PRIMARY KEY)")
+    ((schema,),) = sql(postgres_url, "SELECT current_schema()")
+    url = with_driver(postgres_server, "psycopg")
+
+    class Base(orm.DeclarativeBase):
+        pass
+
+    class Customer(Base):
+        __tablename__, __table_args__ = "customer", {"schema": schema}
+        id: orm.Mapped[int] = orm.mapped_column(primary_key=True)
+
+    async def register() -> None:
+        engine = create_async_engine(url, poolclass=NullPool)
+        async with AsyncSession(engine) as session, journal.open_async(postgres_url, events=Order) as a:
+
+            @event.listens_for(session.sync_session, hook)
+            def announce(*_) -> None:
+                util.await_only(a.enqueue(session, "customer-1", Order(1), op_id="registered"))
+
+            session.add(Customer(id=1))
+            await session.commit()
+
+    if kind == "AsyncSession":
+        asyncio.run(register())
+    else:
+        sessions = orm.sessionmaker(create_engine(url, poolclass=NullPool))
+        event.listen(sessions, hook, lambda *_: j.enqueue(session, "customer-1", Order(1), op_id="registered"))
+        session = sessions() if kind == "Session" else orm.scoped_session(sessions)
+        with contextlib.closing(session):
+            session.add(Customer(id=1))
+            session.commit()
+
+    j.drain()
+    assert [stored.data for stored in j.read()] == [Order(1)]
+    assert sql(postgres_url, "SELECT id FROM customer") == [(1,)]
+
+
 DJANGO = """
 import sys, journal, psycopg
 from django.conf import settings
