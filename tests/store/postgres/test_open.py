@@ -165,6 +165,32 @@ def test_roles_need_a_password_and_privileges(new_cluster: Callable[..., Cluster
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("code", ["object_not_in_prerequisite_state", "feature_not_supported"])
+def test_server_that_refuses_the_wal_functions_is_rejected_at_once(new_cluster, code) -> None:
+    """Amazon Aurora does that unless its `wal_level` is logical."""
+    url = new_cluster().url
+    sql(
+        url,
+        f"""ALTER FUNCTION pg_current_wal_lsn RENAME TO original_wal_lsn;
+        CREATE SEQUENCE public.refusals;
+        CREATE FUNCTION pg_catalog.pg_current_wal_lsn() RETURNS pg_lsn LANGUAGE plpgsql AS $$ BEGIN
+            PERFORM nextval('public.refusals');
+            RAISE 'wal_level must be set to logical' USING ERRCODE = '{code}';
+        END $$""",
+    )
+
+    assert_rejected(url, JournalUnavailableError, "failover=unchecked to the URL", create=True)
+    assert sql(url, "SELECT last_value FROM public.refusals") == [(1,)]
+
+    unchecked = f"{url}?failover=unchecked"
+    with journal.open(unchecked, create=True) as j:
+        accept(j, "k")
+    assert_rejected(url, JournalUnavailableError, "failover=unchecked to the URL")
+    assert run("status", unchecked).exit_code == 0
+    assert run("store", "restore", "--mark", unchecked).exit_code == 0
+
+
+@pytest.mark.slow
 def test_server_without_fsync_is_rejected_unless_that_is_unchecked(
     new_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
