@@ -96,23 +96,6 @@ def test_stream_page_lists_the_effects_with_business_keys(j: Journal) -> None:
         text = client.get("stream?name=vm-49").text
 
     assert effects_on(text) == ["delete", "backup", "mail", "create"]
-    assert "may be incomplete" not in text
-
-
-def test_stream_page_finds_effects_between_busy_periods_and_admits_what_it_has_not_searched(
-    j: Journal, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("journal._ops.reports.event_effects._SCANNED_EFFECTS_MAX", 0)
-    j.append_all("other", [(str(number), Expired(number)) for number in range(11_000)])
-    last = j.append("vm-49", Requested("ben@example.org"), op_id="again")
-    create = Intent(("recreate", "vm-49"), lambda: None, idempotent=False)
-    j.save_cursor("recreate", last.position - 1)
-    j.recover("recreate", intents=lambda _event: [create])
-
-    with mounted(j) as client:
-        assert effects_on(client.get("stream?name=vm-49").text) == ["recreate", "delete", "backup", "mail", "create"]
-        assert "may be incomplete" in client.get("stream?name=vm-49").text
-        assert "may be incomplete" not in client.get("stream?name=vm-49&id=again").text
 
 
 def test_status_and_show_name_an_effect_by_its_action_event_and_stream(j: Journal, location: str) -> None:

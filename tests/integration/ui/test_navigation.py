@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 import journal
-from journal import Committed, Intent, Journal
+from journal import Intent, Journal
 from tests.integration.ui.support import LOST, journal_ui, mounted, order
 
 pytestmark = pytest.mark.needs("chromium")
@@ -54,37 +54,22 @@ def test_new_link_signs_in_the_same_tab_after_a_restart(
         assert "token" not in page.url
 
 
-def test_effect_page_says_that_a_large_journal_may_have_more_effects_of_its_event(
-    page: Page, j: Journal, site: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def intents(event: Committed) -> list[Intent]:
-        keys = [("charge", event.stream), ("mail", event.stream), f"invoice #{event.position}"]
-        return [Intent(key, str) for key in keys]
-
-    monkeypatch.setattr("journal._ops.reports.event_effects._SEARCHED_PAGES_MAX", 1)
-    monkeypatch.setattr("journal._ops.reports.event_effects._SCANNED_EFFECTS_MAX", 100)
-    for number in range(90):
-        j.append(f"order-{number}", "placed", op_id="placed")
-    j.recover("shop", intents=intents, start="beginning")
-
-    page.goto(f'{site}effect?key=["charge","order-59"]')
-    expect(page.locator("#records .row")).to_have_count(2)
-    page.locator("#incomplete").get_by_role("link", name="search all effects").click()
-
-    expect(page.locator("#events .row strong")).to_have_text(["charge", "mail", re.compile("invoice #60")])
-
-
-@pytest.mark.parametrize("count, notices", [(10, 0), (11, 1)])
-def test_effect_page_says_whether_it_lists_only_the_first_effects_of_its_event(
-    page: Page, j: Journal, site: str, count: int, notices: int
+@pytest.mark.parametrize("count, links", [(10, 0), (11, 1), (30, 1)])
+def test_effect_page_lists_the_first_effects_of_its_event_and_links_to_the_rest(
+    page: Page, j: Journal, site: str, count: int, links: int
 ) -> None:
     j.append("orders", "placed", op_id="placed")
-    j.recover("shop", intents=lambda _: [Intent(("mail", number), str) for number in range(count)])
+    j.recover("shop", intents=lambda _: [Intent(f"mail-{number:02}", str) for number in range(count)])
+    names = [re.compile(f"mail-{number:02}") for number in range(count)]
+    more = page.get_by_role("link", name="More effects")
 
-    page.goto(f'{site}effect?key=["mail",0]')
+    page.goto(f'{site}effect?key="mail-00"')
 
-    expect(page.locator("#records .row")).to_have_count(10)
-    expect(page.locator("#incomplete")).to_have_count(notices)
+    expect(page.locator("#records .row")).to_have_text(names[:10])
+    expect(more).to_have_count(links)
+    if links:
+        more.click()
+        expect(page.locator("#events .row strong")).to_have_text(names)
 
 
 def test_outcome_that_cannot_be_determined_is_not_asked_for_again(page: Page, j: Journal, site: str) -> None:

@@ -16,9 +16,14 @@ from playwright.sync_api import Page, expect
 
 import journal
 from journal import Intent, Journal, NotPerformed, Retry
+from journal._base.format.packing import pack_u64
+from journal._base.format.tables import ACCEPTED_LINKS
 from journal.values import Committed
 from tests.integration.ui.support import HOSTILE, mounted
+from tests.support.cli import run
 from tests.support.consumers import run_consumer
+from tests.support.releases import Fixture
+from tests.support.rows import commit
 from tests.support.stubs import Clock
 from tests.support.threads import BackgroundCall
 
@@ -156,6 +161,14 @@ def test_event_shows_only_its_own_effects(j: Journal) -> None:
         assert find_on_pages(client, html.unescape(link), pattern) == [["second"] * 11]
 
 
+def test_damaged_link_does_not_hide_the_other_effects_of_its_event(j: Journal) -> None:
+    event = j.append("orders", 1, op_id="1")
+    j.recover(0, intents=lambda _: [Intent("mail-intact", str)])
+    commit(j, rows=[(ACCEPTED_LINKS + pack_u64(event.position) + bytes(8), b"damaged")])
+    with mounted(j) as client:
+        assert find_on_pages(client, "stream?name=orders", r"<bdi>[^<]*mail-(\w+)") == [["intact"]]
+
+
 @pytest.mark.parametrize("removal", ["erase", "compact", "reset"])
 def test_removed_event_does_not_appear(j: Journal, removal: str) -> None:
     old = j.append("orders", "secret", op_id="old-id", actor="secret")
@@ -171,6 +184,30 @@ def test_removed_event_does_not_appear(j: Journal, removal: str) -> None:
         assert find_on_pages(client, "stream?name=orders", "secret|old-id|fresh-payload") == [["fresh-payload"]]
         for query in ("id=old-id", f"after={old.position}"):
             assert find_on_pages(client, f"stream?name=orders&{query}", "secret") == [[]]
+
+
+@pytest.mark.parametrize("store", ["lmdb", pytest.param("postgres", marks=pytest.mark.postgres)])
+def test_pages_of_an_old_journal_say_that_they_may_lack_effects_until_it_is_upgraded(
+    store: str, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    location = str(tmp_path / "data") if store == "lmdb" else request.getfixturevalue("postgres_url")
+    Fixture("v1.0.0-level5", "corrections", store).load(location, tmp_path, migrate=False)
+    notice = "has yet to be upgraded"
+
+    with journal.open(location, readonly=True) as j, mounted(j) as client:
+        details = (j.admin.describe_effect(each.key) for each in j.effects())
+        effect = next(each for each in details if each.stream and each.record.key[0] != each.stream)
+        paths = (f"stream?name={effect.stream}", f"effect?key={json.dumps(effect.record.key)}")
+        before = [client.get(path).raise_for_status().text for path in paths]
+    assert all(notice in text for text in before)
+    assert effect.idempotency_key in run("show", location, effect.op_id).stdout
+
+    assert run("store", "migrate", location).exit_code == 0
+
+    with journal.open(location, readonly=True) as j, mounted(j) as client:
+        after = [client.get(path).raise_for_status().text for path in paths]
+    assert not any(notice in text for text in after)
+    assert after[0].count("/effect?key=") > before[0].count("/effect?key=")
 
 
 def test_payload_of_the_maximum_size_is_cut_and_ends_its_page(j: Journal) -> None:
@@ -194,7 +231,6 @@ def test_invalid_query_is_rejected(orders: Journal) -> None:
 
 
 def test_reads_do_not_grow_with_streams_or_events(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("journal._ops.reports.event_effects._SCANNED_EFFECTS_MAX", 100)
     reads: Counter[str] = Counter()
 
     def count(method: str) -> None:
@@ -227,8 +263,6 @@ def test_reads_do_not_grow_with_streams_or_events(j: Journal, monkeypatch: pytes
                 j.run_effect(event.effect_key("mail"), lambda: None)
                 j.append(f"user-{number}", number, op_id="1")
                 j.store.reset(f"user-{number}")
-            # More records follow than a stream's page searches for effects with business keys.
-            j.append_all("views", [(f"{numbers[0]}-{view}", view) for view in range(11_000)])
             cursor = f"receipts-{numbers[0]}"  # A reused name would add the action of its deletion to the reads.
             j.save_cursor(cursor, 0)
             reads.clear()

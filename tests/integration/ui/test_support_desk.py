@@ -4,7 +4,6 @@ import contextlib
 import re
 from collections.abc import Callable, Iterator
 from datetime import timedelta
-from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
@@ -27,8 +26,6 @@ from tests.support.operators import BY
 from tests.support.threads import wait_until
 
 pytestmark = pytest.mark.needs("chromium")
-
-LIMITS = "journal._ops.reports.event_effects"
 
 
 class SessionCookie(AuthenticationBackend):
@@ -100,41 +97,18 @@ def test_each_page_is_shown_until_the_operator_logs_out(desk: Desk) -> None:
         assert (response.status, response.headers["location"]) == (303, "/login"), path
 
 
-def work_off_backlog(j: Journal, count: int, keys_of: Callable[[Committed], list[journal.Key]]) -> None:
-    for number in range(count):
-        j.append(f"order-{number}", "placed", op_id=f"request-{number}")
-    j.recover("shop", intents=lambda event: [Intent(key, str) for key in keys_of(event)], start="beginning")
+def test_stream_shows_the_effects_of_an_event_after_a_backlog_whatever_their_keys(desk: Desk) -> None:
+    def intents(event: Committed) -> list[Intent]:
+        keys = [("charge", event.stream), event.effect_key("reserve"), ("mail", event.op_id), f"#{event.position}"]
+        return [Intent(key, str) for key in keys]
 
-
-def test_charge_is_shown_after_a_backlog_of_2600_orders(page: Page, tmp_path: Path) -> None:
-    with journal.open(tmp_path, create=True) as j, signed_in(page, j) as desk:
-        work_off_backlog(j, 2_600, lambda event: [event.effect_key("reserve"), ("charge", event.stream)])
-
-        for stream in ("order-0", "order-2599"):
-            desk.open(f"stream?name={stream}")
-            expect(page.locator("#events .row strong")).to_have_text(["reserve", "charge"])
-            expect(page.locator("#incomplete")).to_have_count(0)
-
-
-@pytest.mark.parametrize("limit", ["_SCANNED_EFFECTS_MAX", "_SCANNED_BYTES_MAX"])
-def test_large_journal_shows_the_likely_effects_and_offers_to_search_for_the_rest(
-    desk: Desk, monkeypatch: pytest.MonkeyPatch, limit: str
-) -> None:
-    def keys_of(event: Committed) -> list[journal.Key]:
-        return [("charge", event.stream), (event.stream, "step", "pack"), ("mail", event.op_id), f"#{event.position}"]
-
-    monkeypatch.setattr(f"{LIMITS}._SEARCHED_PAGES_MAX", 1)
-    monkeypatch.setattr(f"{LIMITS}.{limit}", 100)
-    work_off_backlog(desk.j, 70, keys_of)
-    effects, warning = desk.page.locator("#events .row strong"), desk.page.locator("#incomplete")
+    for number in range(70):
+        desk.j.append(f"order-{number}", "placed", op_id=f"request-{number}")
+    desk.j.recover("shop", intents=intents, start="beginning")
 
     desk.open("stream?name=order-39")
-    expect(effects).to_have_text(["charge", "step pack", "mail"])
-    expect(warning).to_contain_text("may be incomplete")
 
-    warning.get_by_role("link", name="search all effects").click()
-    expect(effects).to_have_text(["charge", "step pack", "mail", re.compile("#40")])
-    expect(warning).to_have_count(0)
+    expect(desk.page.locator("#events .row strong")).to_have_text(["charge", "reserve", "mail", re.compile("#40")])
 
 
 def test_stream_shows_the_state_of_each_event_that_is_not_finished(desk: Desk) -> None:
