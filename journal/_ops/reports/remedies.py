@@ -71,6 +71,9 @@ def _for_effect(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:
         case "proof-rejected":
             purpose = "To record that it happened"
             yield Remedy("resolve", purpose, {"key": problem.key}, "result cannot be stored", "accepted")
+        case "orphaned" if ledger.is_open(state) or ledger.awaits_resolution(state.record):
+            yield to_show(problem.key)
+            yield Remedy("resolve", "To record whether it happened", {"key": problem.key}, CHECKED)
         case "owner-silent":
             yield to_retire(f"{state.record.owner:016x}")
         case "dismissed":

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from journal import Committed, Intent, Journal, NotPerformed, Retry
-from tests.support.stubs import raising
+from tests.support.stubs import raising, unused
 from tests.support.threads import wait_until
 
 BY: dict[str, Any] = {"actor": "eve", "reason": "test"}
@@ -115,7 +115,7 @@ def test_status_shows_a_failure_that_precedes_the_crash(reports: Reports, event:
     reports.instead["huge"] = lambda: [export("huge", sys.exit)]
     reports.crash(4)
     reports.admin.move_cursor("exports", 0, **BY)
-    reports.instead[event] = lambda: [export("new", raising(NotPerformed("down")))]
+    reports.instead[event] = lambda: [export("first", unused()), export("new", raising(NotPerformed("down")))]
 
     reports.recover()
 
@@ -161,7 +161,8 @@ def test_suspect_waits_for_the_events_before_it(reports: Reports) -> None:
         reports.done.append("suspect")
         return [export("huge", dict)]
 
-    reports.instead = {"first": lambda: [export("appendix", export_slowly)], "huge": note_start}
+    with_appendix = [export("first", unused()), export("appendix", export_slowly)]
+    reports.instead = {"first": lambda: with_appendix, "huge": note_start}
     reports.j.recover("exports", intents=reports.intents, stream="reports", concurrency=4, ordered_by=None)
 
     assert reports.done == ["first", "appendix", "suspect", "last"]

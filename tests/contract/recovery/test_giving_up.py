@@ -254,7 +254,8 @@ def test_intent_that_was_withdrawn_is_no_attempt(badges: Badges) -> None:
     def withdraw_an_intent() -> None:
         """Halt the walk between two effects, when the second one's intent has been committed in advance."""
         first = Stub("done")
-        intents = [Intent(f"step-{badges.clock.now}", first), Intent(grant_key(), unused(), idempotent="forever")]
+        badges.j.clear_effect("step", reason="it has to run again")
+        intents = [Intent("step", first), Intent(grant_key(), unused(), idempotent="forever")]
 
         def check(*_: object) -> None:
             if first.count:

@@ -85,6 +85,32 @@ def test_intent_in_a_finally_block_stops_the_event_instead_of_being_lost(j: Jour
     assert j.cursor("trips") == 0
 
 
+@pytest.mark.parametrize("options", [{"permanent": Declined}, {"give_up_if": lambda: True}], ids=["decline", "give-up"])
+def test_intent_in_a_finally_block_is_not_lost_without_a_handler_either(j: Journal, options: dict[str, Any]) -> None:
+    unlock = Intent("unlock", Stub("unlocked"))
+
+    def intents(_: Committed) -> Iterator[Intent]:
+        try:
+            yield Intent(("charge", 1), Stub(Declined()), **options)
+        finally:
+            yield unlock
+
+    def as_advised(event: Committed) -> Iterator[Intent]:
+        yield Intent(("charge", event.position), Stub(Declined()), on_permanent_failure=lambda _: [unlock], **options)
+        yield unlock
+
+    j.append("trip-1", "ordered", op_id="1")
+
+    with pytest.raises(RuntimeError, match="finish this event by hand, and then park and dismiss it"):
+        j.recover("trips", intents=intents)
+
+    j.admin.park_event("trips", 1, actor="ops", reason="unlocked by hand")
+    j.admin.dismiss_event("trips", 1, actor="ops", reason="unlocked by hand")
+    j.append("trip-2", "ordered", op_id="2")
+    assert j.recover("trips", intents=as_advised).stopped is None
+    assert j.result("unlock") == "unlocked"
+
+
 def test_replay_passes_the_same_error_and_sends_nothing(agency: Agency) -> None:
     agency.recover(0)
 

@@ -1,6 +1,5 @@
 """Outages, failovers and takeovers while a concurrent consumer runs one event and reads the next ones."""
 
-import math
 import threading
 import time
 from collections.abc import Callable
@@ -10,7 +9,6 @@ from typing import Any
 import pytest
 
 from journal import Accepted, Committed, Intent, Journal
-from journal._engine.consumers.events.unfinished_index import SharedIndex
 from recovery.halts import Halts
 from tests.faults.postgres.audit import Open, Restore
 from tests.support.live_payments import NAME, Payments, append, open_with, wait_for_cursor
@@ -172,11 +170,8 @@ def test_retry_finds_an_orphan_whose_outcome_a_failover_has_lost(
     proxy: Proxy,
     copy_server: Callable[[str], Restore],
     payments: Payments,
-    monkeypatch: pytest.MonkeyPatch,
     concurrency: int,
 ) -> None:
-    # The gap in the log after a failover would also make the consumer forget what it knows about unfinished effects.
-    monkeypatch.setattr(SharedIndex, "_expires_at", property(lambda _: math.inf, lambda *_: None))
     signed: dict[str, Any] = {"actor": "eve", "reason": "test"}
 
     def lose_reply() -> None:

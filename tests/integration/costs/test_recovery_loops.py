@@ -48,18 +48,19 @@ def test_ten_times_the_backlog_costs_at_most_twelve_times_as_much(tmp_path, lmdb
         assert 0 < long[unit] <= 12 * short[unit], unit
 
 
-def test_backlog_behind_old_rejections_reads_them_about_once(tmp_path, lmdb_reads):
+def test_loop_that_reopens_the_journal_does_not_read_old_rejections(tmp_path, lmdb_reads):
     def rows(rejections):
         with journal.open(tmp_path / str(rejections), create=True) as j:
             add_rejections(j, rejections)
-        with journal.open(tmp_path / str(rejections)) as j:
-            j.append_all("mails", events("new", 70))
-            lmdb_reads.clear()
-            send_all(j, "mail")
-            return lmdb_reads["rows"]
+            j.append_all("mails", events("new", 30))
+        lmdb_reads.clear()
+        while True:
+            with journal.open(tmp_path / str(rejections)) as j:
+                if not (stop := j.recover("mail", intents=mail).stopped):
+                    return lmdb_reads["rows"]
+                j.admin.resolve(stop.key, Accepted("sent"), actor="eve", reason="it has arrived")
 
-    # The first call also counts them, before it chooses to search the log instead.
-    assert rows(1_220) - rows(20) <= 3 * 1_200
+    assert 0 < rows(400) <= rows(20)
 
 
 @pytest.mark.parametrize("is_named", [True, False])

@@ -89,19 +89,6 @@ def test_dismissed_rejections_are_only_read_in_pages(tmp_path: Path, run_night: 
 
     assert late["commits"] <= early["commits"]
     assert late["reads"] <= early["reads"]
-    # No index leaves out the dismissed ones. The search for orphans and the list of what is left both scan the failed
-    # effects, and the index of actions reads each dismissal and its stream's epoch.
-    assert late["rows"] - early["rows"] <= 4 * 101
-
-
-def test_new_and_deferred_rows_share_one_scan_of_dismissed_rejections(tmp_path: Path, run_night: Night) -> None:
-    answers = ["deferred", *["paid"] * 69]  # That is too many to search the log for their orphans.
-
-    def rows_after(rejections: int) -> int:
-        location = tmp_path / str(rejections)
-        run_night(location, 1, ["rejected"] * rejections)
-        run_night(location, 2, answers)
-        return run_night(location, 3, answers)["rows"]
-
-    # Besides the four reads in the previous test, the search for orphans counts the failures before it scans them.
-    assert rows_after(50) - rows_after(10) <= 5 * 40
+    # No index leaves out the dismissed ones. The list of what is left scans the failed effects, and the index of
+    # actions reads each dismissal and its stream's epoch.
+    assert late["rows"] - early["rows"] <= 3 * 101

@@ -142,6 +142,9 @@ def _with_cause(ctx: Context, failure: ConsumerFailure, cause: Stop | Exception)
             return replace(failure, is_stuck=True, key=encode_key(cause.key), reason="dismissed")
         if error is not None and has_mark(error, SHARED_KEY):  # No retry can help either.
             return replace(failure, is_stuck=True, key=encode_key(cause.key), reason=KEY_OF_OTHER)
+        if error is not None and cause.reason == "orphaned":  # Nor here, and no record says why the effect is missing.
+            text = error_text(error, ctx.redact)
+            return replace(failure, is_stuck=True, key=encode_key(cause.key), reason=cause.reason, error=text)
         if waits_for_restore(cause):  # A restore stops every provider, and says nothing about this one.
             return replace(failure, key=encode_key(cause.key), reason="restored")
         if error is not None and has_mark(error, REFUSED_CORRECTION):

@@ -1,0 +1,73 @@
+"""Notices that a replay of an event no longer asks for an effect that an earlier turn has begun.
+
+Such an effect is *orphaned*. Its key may have been renamed, or may contain a random value, and going on would then do
+the same work again under a new key. An orphan stops its event in three cases:
+
+1. It is unfinished, so that nothing would ever finish it. `Source.find_orphan` finds those.
+2. An effect with a new key is about to take its place. `find_replaced` decides that.
+3. It may have happened, but is in `EventWork.left_out`, because an effect before it has now failed permanently.
+
+A finished effect whose place nothing takes is only a step that was removed, and stops nothing.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from recovery.source import C, E, EventWork
+
+_UNFINISHED: Final = (
+    "it is unfinished, but intents no longer returns it. Return it for each event where it has a record"
+)
+_LEFT_OUT: Final = (
+    "an earlier effect of its event has now failed permanently, so nothing will finish this one. "
+    "Check the provider's records, and resolve it"
+)
+_REPLACED: Final = (
+    "{producer} no longer returns it, but returns the new key {key!r}. If that is the same effect, return the old key "
+    "for each event where it has a record. If it's a new effect, keep returning the old intent too"
+)
+# We can't look ahead in a generator, whose later code may need the result of the effect that it has just yielded.
+_PRECEDED: Final = (
+    "{producer} has yielded the new key {key!r} before it. If that is the same effect, yield the old key for each "
+    "event where it has a record. If you've added a step in front, yield it after the old steps for those events"
+)
+
+
+def may_be_replaced(work: EventWork[C, E]) -> bool:
+    """Return whether an event's effects lack one that it has begun."""
+    return not _asked_for(work).issuperset(each.encoded_key for each in work.begun)
+
+
+def find_replaced(work: EventWork[C, E]) -> bytes | None:
+    """Return the encoded key of the effect whose place the event's next effect would take, if that has a new key."""
+    keys = [effect.encoded_key for effect in work.effects]
+    passed, ahead = keys[: len(work.outcomes)], set(keys[len(work.outcomes) :])
+    indexes = {each.encoded_key: index for index, each in enumerate(work.begun)}
+    # The replay has got as far as this effect. It isn't always the latest one, because a release may have inserted a
+    # step in front, which was then begun last.
+    reached = next((indexes[key] for key in reversed(passed) if key in indexes), 0)
+    asked_for = _asked_for(work)
+
+    for each in work.begun[reached:]:
+        if each.encoded_key not in asked_for:
+            return each.encoded_key
+        if each.is_handled and each.encoded_key in ahead:  # The later ones are its handler's, which comes in its turn.
+            break
+    if ahead.isdisjoint(indexes):  # The replay has caught up, so each new key from here on is only the next step.
+        work.begun = ()
+    return next((each.encoded_key for each in work.begun[:reached] if each.encoded_key not in asked_for), None)
+
+
+def explain(work: EventWork[C, E], encoded_key: bytes, new: E | None) -> str:
+    """Say why an orphan stops its event, and what to do. `new` is the effect that was about to start, if any."""
+    if encoded_key in work.left_out:
+        return _LEFT_OUT
+    if new is None:
+        return _UNFINISHED
+    template = _REPLACED if work.iterator is None else _PRECEDED
+    return template.format(producer=work.producer, key=new.intent.key)
+
+
+def _asked_for(work: EventWork[C, E]) -> set[bytes]:
+    return {*work.left_out, *(effect.encoded_key for effect in work.effects)}
