@@ -254,7 +254,6 @@ def test_intent_that_was_withdrawn_is_no_attempt(badges: Badges) -> None:
     def withdraw_an_intent() -> None:
         """Halt the walk between two effects, when the second one's intent has been committed in advance."""
         first = Stub("done")
-        badges.j.clear_effect("step", reason="it has to run again")
         intents = [Intent("step", first), Intent(grant_key(), unused(), idempotent="forever")]
 
         def check(*_: object) -> None:
@@ -264,6 +263,7 @@ def test_intent_that_was_withdrawn_is_no_attempt(badges: Badges) -> None:
         with mock.patch("recovery.halts.Halts.check", check), pytest.raises(Boom):
             badges.j.recover("doors", intents=lambda _: intents)
         assert badges.get_effect().reason == "not-started"
+        badges.j.clear_effect("step", reason="the other calls don't have it")
 
     badges.options = FOR_THREE_DAYS
     withdraw_an_intent()
