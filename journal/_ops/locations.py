@@ -10,6 +10,8 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from msgspec.structs import replace
+
 from journal._backends import transfer
 from journal._backends.lmdb import backup as lmdb_backup
 from journal._backends.lmdb.endpoint import LmdbEndpoint, raise_level, write_backup
@@ -110,7 +112,7 @@ def restore(
             return move(directory, path)
     if is_postgres_url(backup):
         with _endpoint(backup, readonly=True) as source, source.read() as snapshot:
-            header = source.read_header()
+            header = replace(source.read_header(), level=snapshot.level())
             transfer.check_complete(source.location, source.read_mark())
             return Cursor(write_backup(snapshot, header, check_directory(path), checked_clock(clock)()))
     return Cursor(lmdb_backup.restore(check_directory(backup), check_directory(path), checked_clock(clock)))

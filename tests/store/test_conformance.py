@@ -73,6 +73,10 @@ def event(phase: Phase, previous: int = 0, key: bytes = KEY) -> StoredEffectEven
     return StoredEffectEvent(phase, key, 5, previous, 5, 1, AT_MOST_ONCE, 7)
 
 
+def without(record: StoredEffectEvent) -> list[tuple[bytes, None]]:
+    return [(key, None) for key in index_keys(record)]
+
+
 def op_ids(store: Store, stream: str | None, after: int = 0) -> list[str]:
     found: list[str] = []
     while True:
@@ -149,7 +153,7 @@ def test_failed_guard_writes_nothing_and_returns_the_current_rows(store: Store) 
 def test_guard_needs_the_exact_position(store: Store, position: int, expected: type) -> None:
     commit(store, Write(records=[event(INTENT)]))
 
-    (result,) = commit(store, Write({OPEN + KEY: position}, [event(ACCEPTED, 1)], [(OPEN + KEY, None)]))
+    (result,) = commit(store, Write({OPEN + KEY: position}, [event(ACCEPTED, 1)], without(event(INTENT))))
 
     assert type(result) is expected
     assert [bool(row) for row in store.get([EFFECTS + KEY, OPEN + KEY])] == [position == 1, position != 1]
@@ -158,10 +162,10 @@ def test_guard_needs_the_exact_position(store: Store, position: int, expected: t
 def test_record_superseded_within_a_write_leaves_no_rows(store: Store) -> None:
     commit(store, Write(records=[event(INTENT)]))
 
-    commit(store, Write({OPEN + KEY: 1}, [event(FAILED, 1), event(INTENT, PRECEDING)], [(OPEN + KEY, None)]))
+    commit(store, Write({OPEN + KEY: 1}, [event(FAILED, 1), event(INTENT, PRECEDING)], without(event(INTENT))))
 
     rows = store.get([*index_keys(event(FAILED)), OPEN + KEY])
-    assert [(row.key, row.position) for row in rows if row] == [(OPEN + KEY, 3)]
+    assert {row.key: row.position for row in rows if row} == dict.fromkeys(index_keys(event(INTENT)), 3)
 
 
 def test_batch_has_the_same_results_as_separate_commits(store: Store) -> None:

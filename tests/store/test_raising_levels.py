@@ -21,10 +21,10 @@ from tests.support.postgres import sql
 from tests.support.postgres_modules import import_postgres
 
 BECOME_EARLIER_RELEASE = """
-from journal._backends.lmdb import format, levels, owners, store
+from journal._backends.lmdb import format, owners, store
 from journal._backends.lmdb.mirror import control
 
-for module in format, levels, owners, store, control:
+for module in format, owners, store, control:
     module.LEVEL = 4
 
 if location.startswith("postgresql:"):

@@ -60,7 +60,8 @@ class Headroom:
     def admit(self, txn: Any, batch: LmdbBatch, info: dict[str, int], appended: int) -> None:
         """Check that `batch` leaves enough headroom for its lowest space class. Extend the file if needed.
 
-        `info` is the result of LMDB's `Environment.info`, and `appended` is the number of new log records.
+        `info` is the result of LMDB's `Environment.info`, and `appended` is the number of new rows that lie next to
+        each other, such as log records.
 
         Raises:
             lmdb.MapFullError: The map is too small.

@@ -17,7 +17,7 @@ from journal._backends.lmdb.reader import Item, Snapshot
 from journal._base import storage
 from journal._base.format import packing
 from journal._base.format.chain import first_link
-from journal._base.format.records import OperationRecord, RestoredRow
+from journal._base.format.records import LEVEL, OperationRecord, RestoredRow
 from journal._base.format.tables import DATA_TABLES, META, RESTORED_KEY, TAGS, index_changes
 from journal._base.support import files, system
 from journal.errors import CorruptRecordError
@@ -76,6 +76,7 @@ def rebuild_rows(old: Environment, new: Environment) -> None:
     """Copy the valid data rows and the log, and derive the index rows. Corrupt data rows are dropped.
 
     So is the table of tags, since a tag that has lost a row must not count as complete. The next read builds it again.
+    An old journal is upgraded, because it gets every index.
     """
     for table in sorted({*DATA_TABLES, lmdb_format.OWNERS} - {TAGS}):
         for rows in verify.row_pages(old.run, table, storage.prefix_end(table)):
@@ -90,6 +91,7 @@ def rebuild_rows(old: Environment, new: Environment) -> None:
                     packing.pack_u64(head) + packing.encode(RestoredRow("0" * 32, head, 0)),
                     write=True,
                 )
+    new.run(partial(levels.save, level=LEVEL, has_mirror=False), write=True)
     new.run(Snapshot.put, lmdb_format.log_key(0), first_link(new.run(levels.read_header).journal_id), write=True)
     for page in verify.log_pages(old.run):
         new.run(_replay, page, write=True)
