@@ -60,6 +60,8 @@ def test_fixtures_have_every_record_type_and_table(
     assert set(get_args(LogRecord)) - set(map(type, records)) == {SubmissionRecord}
     assert {record.phase for record in records if isinstance(record, StoredEffectEvent)} == set(Phase)
     unused_tables = {"submissions"} if url else {"submissions", *POSTGRES_TABLES}
+    if releases == [FIRST_STABLE]:
+        unused_tables.add("links")
     assert set(TABLES.values()) - tables == unused_tables
 
 
