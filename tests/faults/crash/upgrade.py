@@ -23,8 +23,6 @@ from tests.support import cli, postgres
 from tests.support.interpreter import Interpreter
 
 LAST_COMMIT_WITHOUT_LINKS = "04cd7a3e9"
-LAST_KILL = 0.9
-"""The time of the last kill, as a share of an upgrade's. An attempt that finishes leaves nothing for later kills."""
 
 FILL = """
 import time
@@ -67,6 +65,9 @@ migrate(sys.argv[1])
 
 
 class Local:
+    last_kill = 0.9
+    """The time of the last kill, as a share of the rehearsal's. An attempt that finishes spoils the later kills."""
+
     def __init__(self, directory):
         self.location = str(directory / "journal")
 
@@ -87,6 +88,8 @@ class Local:
 
 
 class Server:
+    last_kill = 0.6  # The rehearsal is slower, because it is the first to read the new rows.
+
     def __init__(self):
         self._cluster = postgres.Cluster()
         self._cluster.start()
@@ -138,7 +141,7 @@ def run(store, release, effects, kills):
 
     seconds = store.rehearse()
     for kill in range(1, kills + 1):
-        delay = seconds * LAST_KILL * kill / kills
+        delay = seconds * store.last_kill * kill / kills
         with start_upgrade(store.location) as process:
             time.sleep(delay)
             store.interrupt(process)
