@@ -14,6 +14,7 @@ from journal._base.format.records import LEVEL, LINKS_LEVEL
 from journal._base.format.tables import ACCEPTED_LINKS, UNFINISHED_LINKS
 from journal._base.storage import scan_all
 from journal._ops.locations import migrate, move
+from journal.errors import JournalUnavailableError
 from tests.support import cli, postgres
 from tests.support.forced_mirror import differing_keys
 from tests.support.interpreter import Interpreter
@@ -122,6 +123,15 @@ def test_move_gives_an_old_journal_its_links(old, target, new_location):
     move(old, moved)
 
     assert verified_links(moved) == ALL_LINKS
+
+
+@pytest.mark.postgres
+@pytest.mark.parametrize("source", ["postgres"])
+def test_migration_of_a_moved_journal_names_its_new_location(old, new_location):
+    move(old, new_location("lmdb", "moved"))
+
+    with pytest.raises(JournalUnavailableError, match=r"it was moved to .*moved"):
+        migrate(old)
 
 
 @pytest.mark.postgres
