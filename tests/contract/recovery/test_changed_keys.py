@@ -180,6 +180,13 @@ def test_renamed_compensation_stops_again_after_an_inserted_step_has_run(lists):
     assert lists.done == once("check", "refund")
 
 
+def test_removed_unfinished_step_does_not_hide_a_rename(shop):
+    shop.run_until("charge", "mail")
+
+    assert shop.run("charge/2") == ("orphaned", "charge")
+    assert "'charge/2'" in str(shop.stop)
+
+
 def test_rename_stops_among_many_finished_events(j):
     def release(name):
         return lambda event: [Intent((name, event.op_id), str)] if event.data else []
@@ -243,13 +250,16 @@ def test_numeric_recover_finishes_an_event_whose_step_was_removed(shop, old_step
         shop.rewind()
     assert shop.run("mail", "ship") == ("orphaned", "text")
     problem = shop.problem()
-    assert "j.recover(POSITION - 1, stream=STREAM" in problem.advice
+    (call,) = [line for line in problem.advice.splitlines() if line.startswith("j.recover(")]
     assert ("resolve" in [each.action for each in problem.remedies]) == (old_step == "in doubt")
 
     if old_step == "in doubt":
         j.admin.resolve("text", Accepted("sent"), **BY)
-    assert shop.run("mail", "ship", cursor=position - 1, stream="order-7") is None
-    if shop.run("mail", "ship") is not None:
+    j.append("order-7", "an operator may have dismissed this one", op_id="later")
+    eval(
+        call, {"j": j, "intents": lambda event: shop.intents(["mail", "ship"] if event.op_id == "placed" else ["pay"])}
+    )
+    if old_step == "failed":
         j.admin.park_event(NAME, position, **BY)
         j.admin.dismiss_event(NAME, position, **BY)
 
