@@ -8,5 +8,6 @@ The checks don't use the library's decision tables. `audit.py` checks each effec
 checks cursors and the in-doubt limits, and `shop/` checks timers, compensations, giving up, repeats and commands.
 `outages/` checks that healthy events don't wait for another provider's failures or slowness, and that naming a provider
 doesn't starve its healthy tenants. `batches/` checks `recover` with `keep_going` against the providers' books.
+`releases/` checks that a changed key never repeats an effect, and that a program which keeps its keys isn't stopped.
 The planted bugs in each `bugs.py` show that these checks can fail.
 """

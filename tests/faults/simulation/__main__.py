@@ -8,14 +8,16 @@ from tests.faults.simulation.commands import CommandSimulation
 from tests.faults.simulation.consumers import ConsumerSimulation
 from tests.faults.simulation.effects import EffectSimulation
 from tests.faults.simulation.outages.workload import OutageSimulation
+from tests.faults.simulation.releases.workload import ReleaseSimulation
 from tests.faults.simulation.shop.workload import ShopSimulation
 from tests.faults.simulation.simulation import Simulation
 
 WORKLOADS: dict[str, list[type[Simulation]]] = {
     "effects": [EffectSimulation],
     "commands": [CommandSimulation],
-    "consumers": [ConsumerSimulation, ShopSimulation, OutageSimulation, BatchSimulation],
+    "consumers": [ConsumerSimulation, ShopSimulation, OutageSimulation, BatchSimulation, ReleaseSimulation],
     "batches": [BatchSimulation],
+    "releases": [ReleaseSimulation],
 }
 """Each seed runs every part of its workload."""
 

@@ -14,6 +14,8 @@ from tests.faults.simulation.consumers import ConsumerSimulation
 from tests.faults.simulation.effects import EffectSimulation
 from tests.faults.simulation.outages.bugs import OUTAGE_BUGS
 from tests.faults.simulation.outages.workload import OutageSimulation
+from tests.faults.simulation.releases.bugs import RELEASE_BUGS
+from tests.faults.simulation.releases.workload import ReleaseSimulation
 from tests.faults.simulation.scheduler import ViolationError
 from tests.faults.simulation.shop.bugs import SHOP_BUGS
 from tests.faults.simulation.shop.workload import ShopSimulation
@@ -26,9 +28,16 @@ WORKLOADS: Final = {
     ShopSimulation: SHOP_BUGS,
     OutageSimulation: OUTAGE_BUGS,
     BatchSimulation: BATCH_BUGS,
+    ReleaseSimulation: RELEASE_BUGS,
 }
 SEEDS: Final = {EffectSimulation: 200, CommandSimulation: 60}
-CONSUMER_SEEDS_MIN: Final = {ConsumerSimulation: 30, ShopSimulation: 20, OutageSimulation: 40, BatchSimulation: 12}
+CONSUMER_SEEDS_MIN: Final = {
+    ConsumerSimulation: 30,
+    ShopSimulation: 20,
+    OutageSimulation: 40,
+    BatchSimulation: 12,
+    ReleaseSimulation: 30,
+}
 CONSUMER_SEEDS_MAX: Final = 300
 BUG_SEEDS_MAX: Final = 2_000
 BLOCKS: Final = 4

@@ -2,35 +2,27 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Sequence
-from types import SimpleNamespace
 from typing import Any, Final, cast
 
 import pytest
 
 from journal import AsyncJournal, Committed, Intent, Journal, Leftover, Settled
-from journal._base.codec.keys import decode_key
 from journal._base.format.records import OperationRecord
-from journal._base.primitives.requests import PollDelay
-from journal._base.storage import Pending, Row as LogRow
-from journal._engine.runtime import driver, sync_driver
+from journal._base.storage import Row as LogRow
 from journal._ops.reports import leftovers
-from tests.faults.simulation.audit import Audit
 from tests.faults.simulation.batches.books import KINDS, OUTAGES
 from tests.faults.simulation.batches.checks import Checks
 from tests.faults.simulation.batches.operator import CURSOR, Operator
 from tests.faults.simulation.batches.rows import ACTIONS, Row
 from tests.faults.simulation.processes import Observer, Process, current_call
+from tests.faults.simulation.runs import RunSimulation, WakingProcess
 from tests.faults.simulation.scheduler import pause
 from tests.faults.simulation.simulation import Events
-from tests.faults.simulation.timed import TimedSimulation
 
 HOUR_SECONDS: Final = 3_600
 GAPS_SECONDS: Final = (1, HOUR_SECONDS, 24 * HOUR_SECONDS)
 """The time between two runs. The longest outlasts an idempotency key."""
-POLL_SECONDS_MIN: Final = 1.0
-"""A run that waits for another would otherwise spend most of the steps on polling."""
 DISTURBED_STEPS_PER_ROW: Final = 100
 NIGHT_STEPS_MAX: Final = 50_000
 STALL_STEPS: Final = 300
@@ -48,21 +40,10 @@ PRESETS: Final[dict[int, dict[str, Any]]] = {
 PRESET_PERIOD: Final = 8
 KILLS: Final = "runs that were killed"
 OVERLAPS: Final = "runs that began during another"
-_REAL_PAUSE_SECONDS: Final = driver.Driver.pause_seconds
-"""Saved here, because `simulated_runtime` replaces it with pauses that take no time."""
 
 
-class Records(Audit):
-    """Only collects the records of effects. The rules of `Audit` assume that a key never changes its request."""
-
-    def _check_event(self, process: Process, row: LogRow, last_of_commit: Any) -> None:
-        entry, key = row.record, decode_key(row.record.key)
-        self.sim.log(f"{process} writes {entry.phase.label} for {key} of {entry.event_position} ({entry.reason})")
-        self.events[key].append(row)
-
-
-class Script(Process):
-    """A process whose commits wake the others, as their polls would.
+class Script(WakingProcess):
+    """The process of one run.
 
     Attributes:
         is_reporting: Whether its run has begun to read what is left.
@@ -78,17 +59,8 @@ class Script(Process):
             pause(STALL_STEPS)
         return super()._store()
 
-    def listen(self, **callbacks: Any) -> Any:
-        return self.sim.store.listen(**callbacks)
 
-    def commit(self, writes: list[Pending], since: float = 0) -> None:
-        super().commit(writes, since)
-        for process in self.sim.processes:
-            if process is not self:
-                process.journal._handle.watcher.committed(writes)
-
-
-class BatchSimulation(TimedSimulation):
+class BatchSimulation(RunSimulation):
     """Each run is a new process, which appends what has changed in the list and then calls `recover` once.
 
     Attributes:
@@ -101,15 +73,11 @@ class BatchSimulation(TimedSimulation):
     """
 
     name = "batches"
-    has_timers = True
-    step_seconds = 0.001
     process_type = Script
     rejections = (ValueError,)  # An operator's action may no longer apply.
 
     def __init__(self, seed: int, settings: dict[str, Any] | None = None) -> None:
         super().__init__(seed, settings or PRESETS.get(seed % PRESET_PERIOD))
-        self.audit = Records(self)
-        self.stall_probability = min(self.stall_probability, 0.02)
         self._fault_levels = (0.0, 0.0, 0.0, 0.0, 0.01)
         self.fault_probabilities = {"always-silent": 0, "request-fails": self.setting("request-fails", 0, 0.1, 0.3)}
         self.fault_probabilities["report-stalls"] = self.setting("report-stalls", 0, 0.05)
@@ -131,23 +99,12 @@ class BatchSimulation(TimedSimulation):
     def patch_runtime(self, patch: pytest.MonkeyPatch) -> None:
         real_report = leftovers.report
 
-        def pause_seconds(runner: driver.Driver, request: PollDelay) -> float:
-            return max(_REAL_PAUSE_SECONDS(runner, request), POLL_SECONDS_MIN)
-
         def report(*arguments: Any, **options: Any) -> Any:
             cast("Script", current_call.get().process).is_reporting = True
             return real_report(*arguments, **options)
 
         super().patch_runtime(patch)
         patch.setattr(leftovers, "report", report)
-        clock = SimpleNamespace(**vars(time) | {"monotonic": self.monotonic, "sleep": self.sleep})
-        for module in (driver, sync_driver):
-            patch.setattr(module, "time", clock)
-        patch.setattr(driver.Driver, "pause_seconds", pause_seconds)
-
-    def checked_step(self) -> None:
-        self.step()
-        self.raise_violation()
 
     def check_record(self, process: Process, row: LogRow) -> None:
         if isinstance(row.record, OperationRecord):
