@@ -14,6 +14,7 @@ escaping                 makes untrusted text safe to show on one line
 tracing                  the interface through which a tracing library follows an event
 contexts                 context managers that leave an application's exception unchanged
 causes                   finds the exceptions that led to another one
+statuses                 reads the HTTP status from a response or an exception
 marks                    notes on an exception object where it came from
 generics                 the type variables that modules share
 databases                one interface to the transactions of each database library

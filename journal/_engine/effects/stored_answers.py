@@ -13,11 +13,10 @@ from typing import Final
 
 from journal._base.support.causes import exception_chain
 from journal._base.support.marks import SENT_ONCE, has_mark
+from journal._base.support.statuses import ERROR_STATUSES, attribute, error_status
 
 LAST_REFUSAL_STATUS: Final = 451
 """No standard defines a 4xx status above this one. A gateway can send 499 or a 5xx after it has forwarded a request."""
-_ERROR_STATUSES: Final = range(400, 600)
-"""Any other number in an attribute such as `status` isn't an HTTP status."""
 _DECLINED_PAYMENT: Final = 402
 _BUSY_STATUSES: Final = (408, 409, 429)
 """An SDK's own retry can get these while the request that it sent first is running, or after that has succeeded."""
@@ -25,7 +24,6 @@ TEMPORARY_STATUSES: Final = (401, 407, 421, 423, 425)
 """These concern the credentials, the connection or a lock, and so will pass. A 403 often concerns only one request."""
 _TURNED_AWAY_STATUSES: Final = (403, 404, *TEMPORARY_STATUSES)
 """A provider or its gateway can send these without consulting the key."""
-_STATUS_ATTRIBUTES: Final = ("status_code", "http_status", "status")
 _NOT_AN_ANSWER: Final = (
     "not taken as final, because status {status} can hide a request that succeeded; "
     "if this is a real decline, raise an exception whose class has is_answer = True"
@@ -34,7 +32,7 @@ _NOT_AN_ANSWER: Final = (
 
 def is_declared_answer(error: Exception) -> bool:
     """Return whether the application declares that an exception is the answer which is stored under the key."""
-    return _attribute(error, "is_answer") is True
+    return attribute(error, "is_answer") is True
 
 
 def find_doubt(error: Exception, *, follows_doubt: bool) -> str | None:
@@ -67,15 +65,12 @@ def _is_doubtful(status: int, error: BaseException, *, is_listed: bool, follows_
 
 def _status_of(error: BaseException) -> int | None:
     """Return the HTTP status in the error of a common client or SDK, or `None` if it has none."""
-    response = _attribute(error, "response")
-    candidates = [_attribute(owner, name) for owner in (response, error) for name in _STATUS_ATTRIBUTES]
+    response = attribute(error, "response")
+    status = error_status(response) or error_status(error)
     match response:
-        case {"ResponseMetadata": {"HTTPStatusCode": status}}:  # botocore
-            candidates.append(status)
-    for candidate in candidates:
-        if isinstance(candidate, int) and candidate in _ERROR_STATUSES:
-            return candidate
-    return None
+        case {"ResponseMetadata": {"HTTPStatusCode": int(botocore_status)}} if botocore_status in ERROR_STATUSES:
+            return status or botocore_status
+    return status
 
 
 def _was_retried(error: BaseException) -> bool:
@@ -83,15 +78,7 @@ def _was_retried(error: BaseException) -> bool:
 
     AWS throttles with status 400, so the status alone doesn't show that an error may follow a success.
     """
-    match _attribute(error, "response"):
+    match attribute(error, "response"):
         case {"ResponseMetadata": {"RetryAttempts": int(retries)}}:
             return retries > 0
     return False
-
-
-def _attribute(owner: object, name: str) -> object:
-    """Return an attribute, or `None` if it's missing or raises."""
-    try:
-        return getattr(owner, name)
-    except Exception:  # noqa: BLE001 - an application's property may raise anything
-        return None
