@@ -30,7 +30,8 @@ _REPLACED: Final = (
 # We can't look ahead in a generator, whose later code may need the result of the effect that it has just yielded.
 _PRECEDED: Final = (
     "{producer} has yielded the new key {key!r} before it. If that is the same effect, yield the old key for each "
-    "event where it has a record. If you've added a step in front, yield it after the old steps for those events"
+    "event where it has a record. If you've added a step in front, yield it after the old steps for those events. "
+    "If the new step replaces this one, keep yielding the old intent before it"
 )
 
 
@@ -40,23 +41,30 @@ def may_be_replaced(work: EventWork[C, E]) -> bool:
 
 
 def find_replaced(work: EventWork[C, E]) -> bytes | None:
-    """Return the encoded key of the effect whose place the event's next effect would take, if that has a new key."""
-    keys = [effect.encoded_key for effect in work.effects]
-    passed, ahead = keys[: len(work.outcomes)], set(keys[len(work.outcomes) :])
+    """Return the encoded key of the effect whose place the event's next effect would take, if that has a new key.
+
+    Once the replay has caught up with the earlier turns, this empties `work.begun`, which ends the check for this turn.
+    """
+    passed = [effect.encoded_key for effect in work.effects[: len(work.outcomes)]]
+    asked_for = _asked_for(work)
     indexes = {each.encoded_key: index for index, each in enumerate(work.begun)}
+    missing = []
+    for each in work.begun:
+        if each.encoded_key not in asked_for:
+            missing.append(each.encoded_key)
+        elif each.is_handled and each.encoded_key not in work.handled_keys:  # The later ones are its handler's.
+            break
+
     # The replay has got as far as this effect. It isn't always the latest one, because a release may have inserted a
     # step in front, which was then begun last.
-    reached = next((indexes[key] for key in reversed(passed) if key in indexes), 0)
-    asked_for = _asked_for(work)
-
-    for each in work.begun[reached:]:
-        if each.encoded_key not in asked_for:
-            return each.encoded_key
-        if each.is_handled and each.encoded_key in ahead:  # The later ones are its handler's, which comes in its turn.
-            break
+    reached = next((indexes[key] for key in reversed(passed) if key in indexes), -1)
+    if next_missing := next((key for key in missing if indexes[key] > reached), None):
+        return next_missing
+    ahead = asked_for.difference(passed, work.left_out)
     if ahead.isdisjoint(indexes):  # The replay has caught up, so each new key from here on is only the next step.
         work.begun = ()
-    return next((each.encoded_key for each in work.begun[:reached] if each.encoded_key not in asked_for), None)
+        return None
+    return next(iter(missing), None)
 
 
 def explain(work: EventWork[C, E], encoded_key: bytes, new: E | None) -> str:

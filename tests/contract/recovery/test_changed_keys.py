@@ -222,13 +222,14 @@ def test_old_key_where_it_has_a_record_finishes_old_and_new_events(shop):
     assert j.result("charge/2/order-8") == "charge"
 
 
-def test_new_effect_runs_once_the_old_intent_is_returned_too(lists):
-    lists.run_until("text", "mail")
-    assert lists.run("call", "mail") == ("orphaned", "text")
-    assert "keep returning the old intent too" in str(lists.stop)
+def test_new_effect_runs_once_the_old_intent_is_returned_too(shop):
+    shop.run("charge", "text")
+    shop.rewind()
+    assert shop.run("charge", "call") == ("orphaned", "text")
+    assert "ing the old intent" in str(shop.stop)
 
-    assert lists.run("call", "text", "mail") is None
-    assert lists.done == once("text", "call", "mail")
+    assert shop.run("charge", "text", "call") is None
+    assert shop.done == once("charge", "text", "call")
 
 
 @pytest.mark.parametrize("begun", [["charge"], ["charge", "mail"]], ids=["unfinished", "finished"])
@@ -322,6 +323,29 @@ def test_step_can_be_inserted_in_front_of_a_handled_failure(lists):
 
     assert lists.run("check", "charge", ship) is None
     assert lists.done == once("check", "charge", "refund", "mail")
+
+
+def test_steps_can_be_inserted_before_and_after_a_failure_is_handled(lists):
+    ship = lists.intent("ship", on_permanent_failure=lambda _: lists.intents(["refund"]))
+    lists.run_until("charge", "ship")
+    lists.declining.add("ship")
+    lists.down.add("refund")
+    assert lists.run("check", "charge", ship) == ("failed", "refund")
+    lists.down.clear()
+
+    assert lists.run("check", "score", "charge", ship) is None
+    assert lists.done == once("check", "score", "charge", "refund")
+
+
+def test_inserted_step_can_fail_in_front_of_a_handled_failure(lists):
+    ship = lists.intent("ship", on_permanent_failure=lambda _: lists.intents(["refund"]))
+    check = lists.intent("check", on_permanent_failure=lambda _: lists.intents(["sorry"]))
+    lists.declining |= {"check", "ship"}
+    lists.run(ship)
+    lists.rewind()
+
+    assert lists.run(check, ship) is None
+    assert lists.done == once("refund", "sorry")
 
 
 def test_inserted_step_can_fail_in_front_of_finished_ones(lists):
