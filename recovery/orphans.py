@@ -24,15 +24,18 @@ _LEFT_OUT: Final = (
     "Check the provider's records, and resolve it"
 )
 _REPLACED: Final = (
-    "{producer} no longer returns it, but returns the new key {key!r}. If that is the same effect, return the old key "
-    "for each event where it has a record. If it's a new effect, keep returning the old intent too"
+    "{producer} no longer returns it, but returns keys that are new to this event: {keys}. If one of them is the same "
+    "effect, return the old key in its place for each event where that has a record. Only if none of them repeats it, "
+    "keep returning the old intent too"
 )
 # We can't look ahead in a generator, whose later code may need the result of the effect that it has just yielded.
 _PRECEDED: Final = (
-    "{producer} has yielded the new key {key!r} before it. If that is the same effect, yield the old key for each "
-    "event where it has a record. If you've added a step in front, yield it after the old steps for those events. "
-    "If the new step replaces this one, keep yielding the old intent before it"
+    "{producer} has yielded the new key {keys} before it. If you have renamed this effect, yield the old key in its "
+    "place for each event where that has a record. If you've added a step in front, yield it after the old steps for "
+    "those events. If you've removed this effect, and no other step repeats it, keep yielding the old intent for them"
 )
+_KEYS_MAX: Final = 10
+"""How many new keys an error lists, so that its advice isn't cut off when it's stored."""
 
 
 def may_be_replaced(work: EventWork[C, E]) -> bool:
@@ -73,8 +76,14 @@ def explain(work: EventWork[C, E], encoded_key: bytes, new: E | None) -> str:
         return _LEFT_OUT
     if new is None:
         return _UNFINISHED
-    template = _REPLACED if work.iterator is None else _PRECEDED
-    return template.format(producer=work.producer, key=new.intent.key)
+    if work.iterator is not None:
+        return _PRECEDED.format(producer=work.producer, keys=repr(new.intent.key))
+    # Name all of them. The first may be an inserted step, and keeping the old intent would then let a renamed one run.
+    begun = {each.encoded_key for each in work.begun}
+    keys = [repr(each.intent.key) for each in work.effects[len(work.outcomes) :] if each.encoded_key not in begun]
+    if len(keys) > _KEYS_MAX:
+        keys[_KEYS_MAX:] = ["..."]
+    return _REPLACED.format(producer=work.producer, keys=", ".join(keys))
 
 
 def _asked_for(work: EventWork[C, E]) -> set[bytes]:

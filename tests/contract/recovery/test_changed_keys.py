@@ -187,6 +187,13 @@ def test_removed_unfinished_step_does_not_hide_a_rename(shop):
     assert "'charge/2'" in str(shop.stop)
 
 
+def test_inserted_step_does_not_hide_a_rename(lists):
+    lists.run_until("charge", "mail")
+
+    assert lists.run("check", "charge/2", "mail") == ("orphaned", "charge")
+    assert "new to this event: 'check', 'charge/2'. " in str(lists.stop)
+
+
 def test_rename_stops_among_many_finished_events(j):
     def release(name):
         return lambda event: [Intent((name, event.op_id), str)] if event.data else []
@@ -209,7 +216,7 @@ def test_old_key_where_it_has_a_record_finishes_old_and_new_events(shop):
     j = shop.j
     shop.run_until("charge/order-7", "mail/order-7")
     assert shop.run("charge/2/order-7", "mail/order-7") == ("orphaned", "charge/order-7")
-    assert "the old key for each event where it has a record" in str(shop.stop)
+    assert "the old key in its place for each event where that has a record" in str(shop.stop)
 
     def intents(event):
         old = f"charge/{event.stream}"
@@ -257,9 +264,12 @@ def test_numeric_recover_finishes_an_event_whose_step_was_removed(shop, old_step
     if old_step == "in doubt":
         j.admin.resolve("text", Accepted("sent"), **BY)
     j.append("order-7", "an operator may have dismissed this one", op_id="later")
-    eval(
-        call, {"j": j, "intents": lambda event: shop.intents(["mail", "ship"] if event.op_id == "placed" else ["pay"])}
-    )
+    names = {"j": j, "intents": lambda event: shop.intents(["mail", "ship"] if event.op_id == "placed" else ["pay"])}
+    shop.down.add("ship")
+    assert eval(call, names).stopped.key == "ship"
+    shop.down.clear()
+    assert "until the result's `stopped` is None" in problem.advice
+    assert eval(call, names).stopped is None
     if old_step == "failed":
         j.admin.park_event(NAME, position, **BY)
         j.admin.dismiss_event(NAME, position, **BY)
