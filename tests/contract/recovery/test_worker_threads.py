@@ -72,6 +72,25 @@ def test_line_has_its_own_context_and_precedes_its_effect():
     }
 
 
+def test_slow_logger_does_not_make_a_batch_wait_for_all_of_its_lines():
+    """Those lines would use up the `run_timeout` of every effect but the first."""
+    logged, logged_before_run = [], []
+
+    def note(line):
+        if line.event == "effect_intended":
+            time.sleep(0.025)
+            logged.append((line.thread, line.values["correlation_id"]))
+
+    def send(number):
+        logged_before_run.append(f"trace-{number}" in [trace for _, trace in logged])
+
+    with opened(RecordingLogger(note)) as j:
+        recover(j, lambda event: [Intent(("send", event.data), lambda: send(event.data))])
+
+    assert len({thread for thread, _ in logged}) > EVENTS // 4
+    assert (len(logged), logged_before_run) == (EVENTS, [True] * EVENTS)
+
+
 @pytest.mark.parametrize("form", ["list", "generator"])
 def test_functions_of_one_event_can_share_a_connection_to_sqlite(form):
     barrier = threading.Barrier(EVENTS)  # Each event needs a thread of its own to pass this.
