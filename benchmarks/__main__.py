@@ -29,6 +29,7 @@ PARTS = {
     "throughput.rows": "throughput.rows.part",
     "throughput.flush": "throughput.flush",
     "throughput.order": "throughput.order",
+    "throughput.limit": "throughput.limit",
     "throughput.lock": "throughput.lock",
     "throughput.mirror": "throughput.mirror",
     "scale.history": "scale.history",

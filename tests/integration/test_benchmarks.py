@@ -226,6 +226,19 @@ def test_polls_part_reports_each_target_and_finds_no_records_or_warnings(tmp_pat
 
 
 @pytest.mark.slow(nightly=True)
+def test_limit_part_reports_its_targets_for_each_kind_of_consumer(tmp_path: Path) -> None:
+    arguments = ["throughput.limit", "--quick", "--only", "LMDB", "--disk", str(tmp_path)]
+
+    output = subprocess.check_output([sys.executable, "-m", "benchmarks", *arguments], cwd=ROOT, text=True)
+
+    assert re.findall(r"^\| (.+?) +\| [\d.]+ +\| At least 18: ", output, re.MULTILINE) == [
+        "One worker",
+        "Threads",
+        "asyncio",
+    ]
+
+
+@pytest.mark.slow(nightly=True)
 def test_recover_part_compares_each_workload_with_the_baseline(tmp_path: Path) -> None:
     arguments = ["regressions.recover", "--quick", "--only", "LMDB", "--baseline", str(ROOT), "--disk", str(tmp_path)]
 

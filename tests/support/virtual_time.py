@@ -54,7 +54,8 @@ def run_in_virtual_time(main: Callable[[AsyncJournal], Awaitable[T]], **options:
     clock = _Clock()
 
     async def open_and_run() -> T:
-        async with journal.open_async(":memory:", clock=clock.time_ns, logger=RecordingLogger(), **options) as j:
+        defaults: dict[str, Any] = {"clock": clock.time_ns, "logger": RecordingLogger()}
+        async with journal.open_async(":memory:", **defaults | options) as j:
             return await main(j)
 
     with pytest.MonkeyPatch.context() as patch:

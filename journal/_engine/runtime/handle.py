@@ -33,7 +33,7 @@ from journal._engine.logging.log_writer import EventLog, load_structlog
 from journal._engine.runtime.background_writes import BackgroundWrites
 from journal._engine.runtime.error_hook import call_on_error
 from journal._engine.runtime.group_commit import GroupCommit
-from journal._engine.runtime.options import OpenOptions, check_options, checked_clock, open_store
+from journal._engine.runtime.options import OpenOptions, check_options, checked_clock, checked_rates, open_store
 from journal._engine.runtime.paths import is_postgres_url, requiring_postgres
 from journal._engine.runtime.singleflight import SingleFlight, current_scope
 from journal._engine.runtime.state_cache import StateCache
@@ -41,6 +41,7 @@ from journal._engine.runtime.threads import BoundedPool, ThreadPool, Wakeup
 from journal._engine.runtime.type_check import TypeCheck
 from journal._engine.runtime.watcher import Watcher
 from journal.errors import CorruptRecordError, JournalClosedError, JournalUnavailableError, JournalUsageError
+from recovery.rates import RateLimits
 from recovery.retry import to_seconds
 
 if TYPE_CHECKING:
@@ -66,6 +67,7 @@ class Handle:
         run_timeout = None
         if options.run_timeout is not None:
             run_timeout = to_seconds(options.run_timeout, "run_timeout", allow_zero=False)
+        rates = RateLimits(checked_rates(options.rate_limits), threading.RLock())
         now = checked_clock(options.clock)
         codec = Codec(options.enc_hook, options.dec_hook)
         self.hooks = hooks.Hooks(
@@ -95,6 +97,7 @@ class Handle:
             random=random.random,
             new_lock=threading.RLock,
             wait_timeout=wait_timeout,
+            rates=rates,
             wait=self.watcher.wait,
             redact=redact,
             tracing=tracing_of(options.logger),

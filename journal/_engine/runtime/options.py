@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -15,6 +16,7 @@ from journal._base import storage
 from journal._base.primitives.validation import check_bool, check_choice, check_function, check_int, check_time
 from journal._base.support.imports import late_import
 from journal._base.support.sizes import MAP_BYTES_MAX, MAP_BYTES_MIN
+from journal._engine.effects.options import provider_name
 from journal._engine.log import hooks
 from journal._engine.log.tag_declarations import Tag
 from journal._engine.logging.log_writer import check_logger
@@ -44,6 +46,7 @@ class OpenOptions(msgspec.Struct, frozen=True, kw_only=True):
     grace: Duration
     uncertain_after_grace: bool
     run_timeout: Duration | None
+    rate_limits: Mapping[str, float] | None
     inline_reconcile: bool
     enc_hook: Callable[[Any], Any] | None
     dec_hook: Callable[[Any, Any], Any] | None
@@ -89,6 +92,28 @@ def checked_clock(clock: Callable[[], int]) -> Callable[[], int]:
         return time.time_ns
     check_function(clock, "clock")
     return lambda: check_time(clock(), "the result of clock")
+
+
+def checked_rates(rate_limits: object) -> dict[str, float]:
+    """Return the requests per second for each provider, or raise `TypeError` or `ValueError`."""
+    if rate_limits is None:
+        return {}
+    if not isinstance(rate_limits, Mapping):
+        raise TypeError(
+            f"rate_limits must map providers to requests per second, as in {{'sms': 10}}, not {rate_limits!r:.80}"
+        )
+    rates = {}
+    for key, rate in rate_limits.items():
+        name = provider_name(key, "a key of rate_limits")
+        if not isinstance(rate, int | float) or isinstance(rate, bool):
+            raise TypeError(f"rate_limits[{name!r}] must be a number of requests per second, not {rate!r:.80}")
+        if not 0 < rate < math.inf:
+            raise ValueError(
+                f"rate_limits[{name!r}] must be finite and greater than 0, not {rate!r}. "
+                "If the provider has no limit, leave it out."
+            )
+        rates[name] = rate
+    return rates
 
 
 def open_store(options: OpenOptions, wait_timeout: float, now: Callable[[], int]) -> storage.Backend:

@@ -35,7 +35,7 @@ _WAIT_ADVICE: Final = "Once the provider is back, the consumer will catch up by 
 _LONG_OUTAGE_ADVICE: Final = f"The outage has gone on for a while, so someone has to fix the provider. {_WAIT_ADVICE}"
 _SLOW_ADVICE: Final = (
     "Each provider gets at most as many calls at once as the consumer's concurrency. If the queue for a slow one keeps "
-    "growing, speed up its calls or raise concurrency."
+    "growing, speed up its calls or raise concurrency. If it has a rate limit, a queue is normal after a burst."
 )
 _FIX_ADVICE: Final = (
     "Not all of these failures come from a provider, so waiting won't end them. Fix the cause of each error."

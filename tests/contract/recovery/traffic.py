@@ -42,6 +42,7 @@ class Traffic:
     Attributes:
         replies: How a step ends, or a function of the call that says so. The default is `QUICK`.
         options: Replaces the default options of a step's `Intent`.
+        open_options: The options of the journal.
         code: For each step that isn't an effect, a function that runs in the generator, and may return an item.
         calls: The calls of each step.
         peak: The most calls that have run at once: for each step, for "retries", and for "all".
@@ -52,6 +53,7 @@ class Traffic:
     def __init__(self) -> None:
         self.replies: dict[str, Reply | Callable[[Call], Reply]] = {}
         self.options: defaultdict[str, dict[str, Any]] = defaultdict(dict)
+        self.open_options: dict[str, Any] = {}
         self.code: dict[str, Callable[[Committed], Awaitable[Execute | None]]] = {}
         self.calls: defaultdict[str, list[Call]] = defaultdict(list)
         self.peak: Counter[str] = Counter()
@@ -90,7 +92,7 @@ class Traffic:
                 self._has_ended.set()
             self.events = [event async for event in j.read()]
 
-        run_in_virtual_time(main)
+        run_in_virtual_time(main, **self.open_options)
 
     def longest_wait(self, step: str) -> float:
         """Return the longest time from an order to the success of its step."""

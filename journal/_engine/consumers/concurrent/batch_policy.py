@@ -53,7 +53,7 @@ class BatchPolicy(Policy):
         self._name = name
         self._max_sleep = max_sleep
         self._sleep_left = max_sleep
-        self._deadline = deadline
+        self.deadline = deadline
         self._delays: defaultdict[int, float] = defaultdict(float)  # the total of each event, by position
         self._repeated: set[int] = set()  # the events that have got a second turn because of an unknown outcome
         self._needs_search = True
@@ -146,13 +146,13 @@ class BatchPolicy(Policy):
 
     def has_time_for(self, seconds: float) -> bool:
         """Return whether a sleep that starts now would end within `max_sleep` and the call's `timeout`."""
-        return seconds <= min(self._sleep_left, self._deadline - self._ctx.monotonic())
+        return seconds <= min(self._sleep_left, self.deadline - self._ctx.monotonic())
 
     def note_sleep(self, seconds: float) -> None:
         self._sleep_left = max(self._sleep_left - seconds, 0)
 
     def is_over(self) -> bool:
-        return self.ending is not None or self._ctx.monotonic() >= self._deadline
+        return self.ending is not None or self._ctx.monotonic() >= self.deadline
 
 
 def _is_mistake(cause: Stop | Exception) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from typing import NamedTuple
 
@@ -32,10 +33,12 @@ class Policy:
         workers_min: The circuit breakers and the in-doubt limits are those of at least this many workers.
         has_few_probes: Whether a breaker stops probing after a while. The walk then takes over an earlier walk's open
             breaker, and reads all events before it chooses a probe.
+        deadline: When the walk has to end, by `Context.monotonic`.
     """
 
     workers_min = 1
     has_few_probes = False
+    deadline = math.inf
 
     def __init__(self, ctx: Context, retry: Retry) -> None:
         self._ctx = ctx
