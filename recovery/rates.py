@@ -5,6 +5,10 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
+from typing import Final
+
+_HEADROOM: Final = 1.05
+"""Stretches the intervals. At the exact rate, a few milliseconds of jitter put one request too many into a second."""
 
 
 class RateLimits:
@@ -31,10 +35,12 @@ class RateLimits:
         if provider not in self:
             return True
         with self._lock:
-            is_due = now >= self._next_permit[provider]
-            if is_due:
-                self._next_permit[provider] = now + self._intervals[provider]
-            return is_due
+            due_at, interval = self._next_permit[provider], self._intervals[provider]
+            if now < due_at:
+                return False
+            # A permit that is taken late uses up the headroom first, so that a busy process loses no more of the rate.
+            self._next_permit[provider] = max(due_at + interval * _HEADROOM, now + interval)
+            return True
 
     def schedule(self, provider: str | None, now: float) -> float:
         """Return when a request that has a permit may start.

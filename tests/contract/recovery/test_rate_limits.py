@@ -32,6 +32,11 @@ def about(value):
     return pytest.approx(value, abs=0.01)
 
 
+def spaced(intervals):
+    """Match gaps that are up to 5% longer than these intervals, but not shorter."""
+    return [pytest.approx(interval * 1.025, abs=interval * 0.026) for interval in intervals]
+
+
 def limited(per_second):
     traffic = Traffic()
     traffic.open_options["rate_limits"] = {"sms": per_second}
@@ -78,7 +83,7 @@ def test_consumer_spaces_requests_evenly_even_after_a_quiet_period(concurrency):
 
     traffic.run(6, concurrency=concurrency)
 
-    assert gaps(call.at for call in traffic.calls["sms"]) == about([3] + [0.1] * 19)
+    assert gaps(call.at for call in traffic.calls["sms"]) == [about(3), *spaced([0.1] * 19)]
 
 
 @EACH_WALK
@@ -88,7 +93,16 @@ def test_recover_finishes_a_limited_backlog_without_using_up_max_sleep(options):
     settled, _ = recover(texts, 10, 0.5, max_sleep=1, **options)
 
     assert (settled.ran, settled.stopped) == (10, None)
-    assert gaps(texts.sent_at) == about([2] * 9)
+    assert gaps(texts.sent_at) == spaced([2] * 9)
+
+
+def test_backlog_stays_five_percent_below_the_limit():
+    """At the exact rate, jitter would make a provider that counts each second's requests answer 429."""
+    texts = Texts()
+
+    recover(texts, 6, 1)
+
+    assert gaps(texts.sent_at[1:]) == about([1.05] * 4)
 
 
 def test_keep_going_can_still_sleep_for_a_retry_after_a_limited_backlog():
@@ -120,7 +134,7 @@ def test_effects_of_one_event_each_need_a_permit():
 
     recover(lambda event: [Intent(event.effect_key(name), **texts.options) for name in "abc"], 1, 1)
 
-    assert gaps(texts.sent_at) == about([1, 1])
+    assert gaps(texts.sent_at) == spaced([1, 1])
 
 
 def test_consumers_of_one_handle_share_the_limit():
@@ -136,7 +150,7 @@ def test_consumers_of_one_handle_share_the_limit():
 
     run_in_virtual_time(main, rate_limits={"sms": 1})
 
-    assert gaps(texts.sent_at) == about([1] * 19)
+    assert gaps(texts.sent_at) == spaced([1] * 19)
 
 
 @pytest.mark.parametrize("provider", ["mail", None])
@@ -155,7 +169,7 @@ def test_wall_clock_does_not_affect_the_spacing():
 
     run_in_virtual_time(main, rate_limits={"sms": 1}, clock=lambda: 1_800_000_000 * 10**9)
 
-    assert gaps(texts.sent_at) == about([1, 1])
+    assert gaps(texts.sent_at) == spaced([1, 1])
 
 
 # What takes a permit
@@ -202,7 +216,7 @@ def test_retry_follows_its_lookup_at_once_and_delays_the_next_permit(concurrency
 
     run_in_virtual_time(main, rate_limits={"sms": 0.1})
 
-    assert requests == [("send", about(0)), ("find", about(10)), ("send", about(10)), ("send", about(30))]
+    assert requests == [("send", about(0)), ("find", about(10)), ("send", about(10)), ("send", about(30.5))]
 
 
 def test_waiting_for_a_permit_does_not_use_up_run_timeout():
@@ -228,7 +242,7 @@ def test_mails_behind_a_backlog_of_limited_texts_go_out_at_once():
     traffic.run(30)
 
     assert traffic.longest_wait("mail") < 0.1
-    assert traffic.longest_wait("sms") < 25.1
+    assert traffic.longest_wait("sms") < 26.3
     assert [call.order for call in traffic.calls["sms"]] == list(range(250))
 
 
@@ -239,7 +253,7 @@ def test_retry_after_of_one_recipient_delays_nobody_else():
 
     traffic.run(10)
 
-    assert gaps(call.at for call in traffic.calls["sms"]) == about([0.1] * 19)
+    assert gaps(call.at for call in traffic.calls["sms"]) == spaced([0.1] * 19)
 
 
 @pytest.mark.slow
@@ -251,7 +265,7 @@ def test_retry_takes_a_permit_but_does_not_wait_for_the_backlog():
     traffic.run(40)
 
     assert traffic.done["sms"][3] < 7
-    assert gaps(call.at for call in traffic.calls["sms"]) == about([1] * 30)
+    assert gaps(call.at for call in traffic.calls["sms"]) == spaced([1] * 30)
 
 
 def test_queued_event_can_give_up_without_a_permit():
@@ -457,4 +471,4 @@ def test_provider_may_be_an_enum():
 
     run_in_virtual_time(main, rate_limits={provider: 1})
 
-    assert gaps(texts.sent_at) == about([1])
+    assert gaps(texts.sent_at) == spaced([1])
