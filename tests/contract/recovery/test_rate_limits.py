@@ -194,6 +194,16 @@ def test_reused_effect_takes_no_permit(is_generator):
     assert run_in_virtual_time(main, rate_limits={"sms": 1}) == (5, 1, about(0))
 
 
+def test_reused_effect_behind_a_new_one_does_not_wait_for_a_permit():
+    async def main(j):
+        await place(j, 2)
+        await j.recover(0, intents=Texts(provider=None), stream="order-1")
+        settled = await j.recover(0, intents=Texts())
+        return settled.ran, settled.reused, now()
+
+    assert run_in_virtual_time(main, rate_limits={"sms": 1}) == (1, 1, about(0))
+
+
 @pytest.mark.parametrize("concurrency", [1, 4])
 def test_retry_follows_its_lookup_at_once_and_delays_the_next_permit(concurrency):
     requests = []
@@ -310,6 +320,17 @@ def with_preparation(traffic, seconds):
 
     traffic.code["render"] = render
     return rendered
+
+
+def test_new_event_does_not_take_the_permit_of_a_queued_one():
+    traffic = limited(1)
+    with_preparation(traffic, lambda: 2)
+    traffic.order("sms", count=2)
+    traffic.order("render", "sms", count=2, at=0.5, every=0.1)  # They occupy both workers when a permit is due.
+
+    traffic.run(10, concurrency=2)
+
+    assert [call.order for call in traffic.calls["sms"]] == [0, 1, 2, 3]
 
 
 @pytest.mark.slow
