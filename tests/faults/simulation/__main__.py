@@ -16,6 +16,7 @@ WORKLOADS: dict[str, list[type[Simulation]]] = {
     "effects": [EffectSimulation],
     "commands": [CommandSimulation],
     "consumers": [ConsumerSimulation, ShopSimulation, OutageSimulation, BatchSimulation, ReleaseSimulation],
+    "outages": [OutageSimulation],
     "batches": [BatchSimulation],
     "releases": [ReleaseSimulation],
 }

@@ -4,7 +4,8 @@
 what the providers see (`traffic.py`), and nothing of the scheduler's state:
 
     delays    another provider's failures or slowness don't delay an order
-    twins     naming a provider doesn't starve its healthy tenants, or the payments behind its texts
+    twins     naming a provider doesn't lose more mails, or starve its healthy tenants, a retry or a payment
+    restarts  a generator isn't restarted when its effect has just succeeded
     limits    the consumer keeps to its slots, and a dead gateway doesn't use up the texts
 
 The planted bugs are in `bugs.py`.

@@ -5,15 +5,24 @@ from __future__ import annotations
 import math
 from typing import Any, Final
 
+from journal._base.primitives.requests import NoSlotError
 from journal._engine.consumers.concurrent import coordinator
 from journal._engine.consumers.events.effect_calls import ConsumerWork
 from recovery.scheduling.backoffs import Backoff
 from recovery.scheduling.bulkhead import Bulkhead
+from recovery.scheduling.lanes import Lane, Provider
 from recovery.scheduling.scheduler import Scheduler
 from recovery.scheduling.slots import Slots
 from recovery.scheduling.turns import Turn
 from tests.faults.simulation.bugs import Bug
-from tests.faults.simulation.outages.plans import FEW_DEAD_TENANTS, MANY_IN_DOUBT, MANY_SLOW
+from tests.faults.simulation.outages.plans import (
+    FEW_DEAD_TENANTS,
+    FEW_MAILS,
+    LONG_CALLS,
+    MANY_IN_DOUBT,
+    MANY_SLOW,
+    UPLOADS,
+)
 
 _WAITS: Final = "healthy order waits"
 _STARVES: Final = "starves its healthy tenants"
@@ -60,6 +69,22 @@ def _hurry_texts(real: Any, *arguments: Any, will_be_passed: bool) -> None:
     real(*arguments, will_be_passed=False)
 
 
+def _first_attempts_first(_real: Any, provider: Provider) -> tuple[Lane, Lane]:
+    return provider.first, provider.retries
+
+
+def _end_turn_without_slot(real: Any, bulkhead: Bulkhead, turn: Turn[Any]) -> bool:
+    if not real(bulkhead, turn):
+        raise NoSlotError(None)
+    return True
+
+
+def _forget_idle(real: Any, bulkhead: Bulkhead, name: str | None) -> None:
+    real(bulkhead, name)
+    if name in bulkhead._idle:
+        bulkhead.note_answer(name)
+
+
 OUTAGE_BUGS: Final = {
     "dead providers open the consumer's breaker": Bug(Scheduler, "fail", _also_blame_consumer, _WAITS, MANY_DEAD),
     "throttle pauses the whole consumer": Bug(Scheduler, "fail", _also_blame_consumer, _WAITS, THROTTLE),
@@ -84,4 +109,11 @@ OUTAGE_BUGS: Final = {
     ),
     "answer elsewhere hurries a text": Bug(Bulkhead, "note_failure", _hurry_texts, "uses up the texts", LAST_TEXTS),
     "dead gateway only gets probes": Bug(Bulkhead, "note_work_behind", lambda *_: None, "fewer orders", DEAD_GATEWAY),
+    "retry waits for all first attempts": Bug(
+        Provider, "lanes_in_turn", _first_attempts_first, "starves a retry", LONG_CALLS
+    ),
+    "generator needs a common slot": Bug(
+        Bulkhead, "take_common", _end_turn_without_slot, "generator restarts", UPLOADS
+    ),
+    "idle provider is forgotten": Bug(Bulkhead, "_update", _forget_idle, "loses more mails", FEW_MAILS),
 }

@@ -34,6 +34,8 @@ class Traffic:
         answered: The providers at which any order has succeeded with all of its requests there.
         doubts: By provider and stream, when an order began to be in doubt for the rest of the history.
         completed_at: When the last step of an order has succeeded, by stream.
+        failed_at: When the first request for a step has failed, by stream and index of the step.
+        retried_at: When the second request for a step has started, likewise.
     """
 
     def __init__(self, sim: Simulation) -> None:
@@ -43,6 +45,8 @@ class Traffic:
         self.answered: set[str | None] = set()
         self.doubts: defaultdict[str | None, dict[str, float]] = defaultdict(dict)
         self.completed_at: dict[str, float] = {}
+        self.failed_at: dict[tuple[str, int], float] = {}
+        self.retried_at: dict[tuple[str, int], float] = {}
         self._sim = sim
         self._quick_reply_at: defaultdict[str | None, float] = defaultdict(float)
         self._slow_reply_at: defaultdict[str | None, float] = defaultdict(lambda: -math.inf)
@@ -52,6 +56,8 @@ class Traffic:
         step = order.steps[index]
         self.attempts[order.stream, index] += 1
         is_retry = self.attempts[order.stream, index] > 1
+        if is_retry:
+            self.retried_at.setdefault((order.stream, index), self._sim.monotonic())
         # The turn that passes a failed text leaves the gateway at once, which ends its slowness without a request.
         was_foreseen = self._is_slow(step.provider, order) and not step.continues
         self.running[order.stream] = Request(step, self._sim.monotonic(), is_retry, was_foreseen)
@@ -63,6 +69,8 @@ class Traffic:
         step = request.step
         replies = self._quick_reply_at if now - request.started_at < SLOW_SECONDS else self._slow_reply_at
         replies[step.provider] = now
+        if not has_succeeded:
+            self.failed_at.setdefault((order.stream, index), now)
         if has_succeeded:
             if not any(each.trouble and each.provider == step.provider for each in order.steps[index + 1 :]):
                 self.answered.add(step.provider)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import Any, Final
 
@@ -12,13 +12,13 @@ from tests.faults.simulation.outages import twins
 from tests.faults.simulation.outages.delays import Delays
 from tests.faults.simulation.outages.limits import Limits
 from tests.faults.simulation.outages.plans import END_SECONDS, PRESETS, Order, Plan
+from tests.faults.simulation.outages.restarts import Restarts
 from tests.faults.simulation.outages.traffic import Traffic
 from tests.faults.simulation.processes import Process
 from tests.faults.simulation.simulation import Events, consumer_call
 from tests.faults.simulation.timed import TimedSimulation
 from tests.support.stubs import Boom
 
-REQUEST_SECONDS: Final = 0.02
 TIMEOUTS_SECONDS: Final = (5, 30)
 RETRY_AFTER_SECONDS: Final = (2, 60)
 SPARE_SECONDS: Final = 30
@@ -45,12 +45,12 @@ class FaultlessProcess(Process):
 
 
 class OutageSimulation(TimedSimulation):
-    """Checks that healthy orders don't wait, and that naming the providers doesn't starve the other orders.
+    """Checks that healthy orders don't wait, and that naming the providers doesn't harm the other orders.
 
     The journal's own work takes no time here.
     """
 
-    name = "consumers"
+    name = "outages"
     process_type = FaultlessProcess
 
     def __init__(self, seed: int, settings: dict[str, Any] | None = None) -> None:
@@ -66,10 +66,11 @@ class OutageSimulation(TimedSimulation):
         self._traffic = Traffic(self)
         self._delays = Delays(self, self._plan, self._traffic)
         self._limits = Limits(self, self._plan, self._traffic, has_names=self._has_names)
+        self._restarts = Restarts(self)
         self._is_over = False
         self._service = self._service_without_names = twins.Service()
         self.coverage[MANY_PROVIDERS] = int(self._plan.failing == 47)
-        self.coverage.update({twins.COMPARED_TENANTS: 0, twins.COMPARED_TEXTS: 0})
+        self.coverage.update(dict.fromkeys(twins.COUNTS, 0))
 
     def run(self) -> int:
         if self._has_names and self._plan.is_comparable:
@@ -101,7 +102,7 @@ class OutageSimulation(TimedSimulation):
     def recover_and_check(self) -> None:
         self._service = twins.measure(self._plan, self._traffic)
         if self._has_names and self._plan.is_comparable:
-            twins.compare(self, self._service, self._service_without_names)
+            twins.compare(self, self._plan, self._service, self._service_without_names)
         trace, self.trace = self.trace, []
         self._is_over = True
         self.any_process().shut_down()
@@ -122,7 +123,8 @@ class OutageSimulation(TimedSimulation):
             if order.is_healthy:
                 self.log(f"{order.stream} arrives, and is healthy")
         self.sleep(END_SECONDS - self._seconds)
-        # A gateway that hangs may get every order's first text before any second one, and that takes longer.
+        # A lane is served in order of arrival, so a gateway that hangs may get every order's first text before any
+        # second one. The first payments then come up to one round later than in the twin, but the last ones don't.
         rounds = len(self._orders) / self._plan.concurrency if self._plan.has_slow_requests else 0
         while self._seconds < END_SECONDS + SPARE_SECONDS + rounds * self._timeout and self._is_behind_twin():
             self.sleep(1)
@@ -132,8 +134,18 @@ class OutageSimulation(TimedSimulation):
 
     def _intents(self, event: Committed) -> Iterable[Intent]:
         order = self._orders[event.stream]
-        intents = (self._intent(order, index) for index in event.data)
-        return intents if order.steps[0].continues else list(intents)
+        if order.is_generator:
+            return self._generate(order, event.data)
+        return [self._intent(order, index) for index in event.data]
+
+    def _generate(self, order: Order, indexes: list[int]) -> Iterator[Intent]:
+        self._restarts.check_start(order)
+        if order.render_seconds:
+            self.log(f"{order.stream} renders")
+            self.sleep(order.render_seconds)
+        for index in indexes:
+            yield self._intent(order, index)
+            self._restarts.note_resumption(order, index)
 
     def _intent(self, order: Order, index: int) -> Intent:
         step = order.steps[index]
@@ -150,7 +162,7 @@ class OutageSimulation(TimedSimulation):
         trouble = None if request.step.is_transient and request.is_retry else request.step.trouble
         self.log(f"{order.stream} calls {request.step.provider}, which {trouble or 'answers'}")
         self._limits.check_request(order, request)
-        self.sleep(self._timeout if trouble in ("hangs", "is slow") else REQUEST_SECONDS)
+        self.sleep(self._timeout if trouble in ("hangs", "is slow") else request.step.seconds)
         self._traffic.note_reply(order, index, has_succeeded=trouble in (None, "is slow"))
         self._delays.count_served(order)
         match trouble:
@@ -160,3 +172,4 @@ class OutageSimulation(TimedSimulation):
                 raise RetryAfter(self._retry_after)
             case "errs" | "hangs":
                 raise Boom("no answer")
+        self._restarts.note_success(order)
