@@ -34,7 +34,6 @@ class Delays:
         self._concurrency = plan.concurrency
         self._traffic = traffic
         self._delays: defaultdict[str, float] = defaultdict(float)
-        self._lacks_threads_until = 0.0
         sim.coverage.update(dict.fromkeys(COUNTS, 0))
 
     def count_served(self, order: Order) -> None:
@@ -48,17 +47,14 @@ class Delays:
     def check_sleep(self, seconds: float) -> None:
         """Check the healthy orders that don't have a request running, when nothing is going to happen for some time."""
         arrived, running = self._traffic.arrived, self._traffic.running
-        now = self._sim.monotonic()
-        if len(running) >= EXTRA_THREADS_PER_WORKER * self._concurrency:
-            # The consumer looks once a second for slow requests that it can move to a thread that has become free.
-            self._lacks_threads_until = now + seconds + SLOW_SECONDS
         waiting = [stream for stream, order in arrived.items() if order.is_healthy and stream not in running]
         if not waiting:
             return
-        overload_seconds = self._overload_seconds()
-        excused = min(seconds, max(overload_seconds, self._lacks_threads_until - now))
-        self._sim.coverage[EXCUSED_BY_THREADS] |= now < self._lacks_threads_until
-        self._sim.coverage[EXCUSED_BY_OVERLOAD] |= overload_seconds > 0
+        if len(running) >= EXTRA_THREADS_PER_WORKER * self._concurrency:
+            self._sim.coverage[EXCUSED_BY_THREADS] = 1
+            return
+        excused = min(seconds, self._overload_seconds())
+        self._sim.coverage[EXCUSED_BY_OVERLOAD] |= excused > 0
         for stream in waiting:
             self._delays[stream] += seconds - excused
             is_in_time = self._delays[stream] <= DELAY_SECONDS_MAX
