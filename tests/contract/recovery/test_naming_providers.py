@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from journal import Retry
-from tests.contract.recovery.traffic import HANGS, QUICK, UNAVAILABLE, Reply, Traffic
+from tests.contract.recovery.traffic import CONCURRENCY, HANGS, QUICK, UNAVAILABLE, Reply, Traffic
 
 pytestmark = pytest.mark.slow
 
@@ -25,6 +25,21 @@ def test_retry_at_a_full_provider_does_not_wait_for_the_backlog():
     traffic.run(25, retry=Retry(jitter=False))
 
     assert [call.is_retry for call in traffic.calls["bank"]].index(True) < 20
+
+
+def test_retries_that_hang_only_get_a_quarter_of_a_full_provider():
+    def reply(call):
+        if call.order in (0, 5, 10):
+            return HANGS if call.is_retry else Reply(1.2, TimeoutError)
+        return Reply(1.2 + call.order / 1000)
+
+    traffic = Traffic()
+    traffic.replies["bank"] = reply
+    traffic.order("bank", count=100)
+
+    traffic.run(20)
+
+    assert traffic.peak["retries"] == CONCURRENCY / 4
 
 
 def test_generator_is_not_restarted_after_its_slow_call():
