@@ -60,8 +60,8 @@ UPLOADS: Final = {"failing": 1, "shape": "upload", "orders": 30, "healthy": 0}
 PRESETS: Final = (
     *(FEW_DEAD_TENANTS, MANY_IN_DOUBT, MANY_SLOW, FEW_DEAD_TENANTS),
     *6 * [{}],
-    *(FEW_MAILS, LONG_CALLS, UPLOADS, MAILS),
-    *6 * [{}],
+    *(FEW_MAILS, LONG_CALLS, UPLOADS, MAILS, {"failing": 47}),
+    *5 * [{}],
 )
 """The seeds take turns with these settings, because random ones seldom produce such outages."""
 
