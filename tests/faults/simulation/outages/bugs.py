@@ -69,7 +69,7 @@ def _hurry_texts(real: Any, *arguments: Any, will_be_passed: bool) -> None:
     real(*arguments, will_be_passed=False)
 
 
-def _first_attempts_first(_real: Any, provider: Provider) -> tuple[Lane, Lane]:
+def _first_attempts_first(_real: Any, _bulkhead: Bulkhead, _name: str | None, provider: Provider) -> tuple[Lane, Lane]:
     return provider.first, provider.retries
 
 
@@ -110,7 +110,7 @@ OUTAGE_BUGS: Final = {
     "answer elsewhere hurries a text": Bug(Bulkhead, "note_failure", _hurry_texts, "uses up the texts", LAST_TEXTS),
     "dead gateway only gets probes": Bug(Bulkhead, "note_work_behind", lambda *_: None, "fewer orders", DEAD_GATEWAY),
     "retry waits for all first attempts": Bug(
-        Provider, "lanes_in_turn", _first_attempts_first, "starves a retry", LONG_CALLS
+        Bulkhead, "_lanes_in_turn", _first_attempts_first, "starves a retry", LONG_CALLS
     ),
     "generator needs a common slot": Bug(
         Bulkhead, "take_common", _end_turn_without_slot, "generator restarts", UPLOADS
