@@ -42,8 +42,14 @@ class RateLimits:
             self._next_permit[provider] = max(due_at + interval * _HEADROOM, now + interval)
             return True
 
+    def give_back(self, provider: str | None) -> None:
+        """Return a permit that wasn't used, for example because its effect has given up."""
+        if provider in self:
+            with self._lock:
+                self._next_permit[provider] -= self._intervals[provider] * _HEADROOM
+
     def schedule(self, provider: str | None, now: float) -> float:
-        """Return when a request that has a permit may start.
+        """Reserve the time at which a request that has a permit may start, and return it.
 
         That is usually now. But an event that gets its permit in a lane still has to run its code up to the effect. If
         that takes longer for some events than for others, their requests would otherwise arrive together.

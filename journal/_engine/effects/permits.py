@@ -11,7 +11,7 @@ from journal._engine.effects.calls import Progress
 
 
 class TooSoonError(Exception):
-    """Ends `protocol.settle`, whose caller has to `wait` and then call it again."""
+    """Ends `protocol.settle`, whose caller has to `wait` and then call it again. A direct call has no provider."""
 
 
 def require(progress: Progress) -> None:

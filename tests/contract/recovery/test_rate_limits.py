@@ -72,6 +72,14 @@ def recover(intents, count, per_second, **options):
     return run_in_virtual_time(main, rate_limits={"sms": per_second})
 
 
+def test_cancelled_backlog_does_not_use_up_the_permits():
+    wanted, cancelled = Texts(), Texts(give_up_if=lambda: bool(cancelled.sent_at))
+
+    recover(lambda event: (wanted if event.position == 41 else cancelled)(event), 41, 5, keep_going=True)
+
+    assert (len(cancelled.sent_at), gaps(cancelled.sent_at + wanted.sent_at)) == (1, spaced([0.2]))
+
+
 # Spacing
 
 
