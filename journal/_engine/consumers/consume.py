@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from journal._base.primitives.requests import IDLE_POLL_SECONDS, Context, PollDelay, Read, Steps
 from journal._base.support.imports import late_import
@@ -11,6 +11,7 @@ from journal._engine.consumers.concurrent.policy import Policy
 from journal._engine.consumers.control import Control
 from journal._engine.consumers.loop import Consumer, Restart
 from journal._engine.consumers.progress.delays import RememberedStop
+from journal._engine.consumers.progress.ownership import OwnedCursor
 from journal._engine.consumers.recover import prepare_options
 from journal._engine.consumers.rounds import EffectRounds, Start
 from journal._engine.log import outbox
@@ -24,10 +25,19 @@ if TYPE_CHECKING:
     from journal._engine.consumers.concurrent.coordinator import Coordinator
 
 
+_KIND: Final = "consume"
+
+
+def create_cursor(ctx: Context, hooks: Hooks, name: str, start: Start) -> Steps[None]:
+    """Create a consumer's cursor without starting the consumer, unless it exists."""
+    cursor = OwnedCursor(ctx, hooks.schema, name, None, Control(), kind=_KIND)
+    return EffectRounds(ctx, hooks, cursor, WalkOptions(intents=lambda _: []), start).create_cursor()
+
+
 class EffectConsumer(Consumer):
     """Runs the effects of each event. `walk_options` are the fields of `recovery.source.WalkOptions`."""
 
-    _kind = "consume"
+    _kind = _KIND
 
     def __init__(
         self,

@@ -1,0 +1,142 @@
+"""What you write to describe a saga, and what its functions receive."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import KW_ONLY, dataclass
+from datetime import timedelta
+from typing import Any, Final, Generic, Literal, TypeVar
+
+from recovery.intents import ExceptionTypes, Idempotent
+from recovery.retry import Duration
+
+T = TypeVar("T")
+Status = Literal["running", "waiting", "done", "undoing", "undone"]
+
+
+class _Unstated:
+    """The default of `Step.undo`, which only a notification may keep."""
+
+    def __repr__(self) -> str:
+        return "..."
+
+
+UNSTATED: Final[Any] = _Unstated()
+
+
+@dataclass(frozen=True)
+class SagaState(Generic[T]):
+    """How far one saga has got. `Saga.get` returns it, and each of your functions gets a copy. It is provisional.
+
+    Attributes:
+        id: The ID with which the saga was started.
+        input: The input with which the saga was started.
+        status: "running", "waiting", "done", "undoing" or "undone".
+        step: The current step. After a decline or a missed deadline, it's the step that was the cause.
+        results: By name, the result of each step that has happened and the answer of each `Wait`. A step's own
+            functions only get the earlier ones. A step that was left out or skipped has none.
+        reason: Why the saga is being undone: the step's error, "timed out", or what you passed to `cancel`.
+    """
+
+    id: str
+    input: T
+    status: Status
+    step: str | None
+    results: dict[str, Any]
+    reason: str | None
+
+
+@dataclass(frozen=True, kw_only=True)
+class IntentOptions:
+    """The options that a step and an undo pass on to their `Intent`."""
+
+    idempotent: Idempotent | None = None
+    not_performed: ExceptionTypes = ()
+    provider: str | None = None
+    returns: object = None
+    grace: Duration | None = None
+    run_timeout: Duration | None = None
+    reconcile_timeout: Duration = 30.0
+
+
+@dataclass(frozen=True)
+class Undo(IntentOptions, Generic[T]):
+    """Reverses a step that has happened. It is provisional.
+
+    It also takes the options `idempotent`, `not_performed`, `provider`, `returns`, `grace`, `run_timeout` and
+    `reconcile_timeout` of an `Intent`. Only `provider` defaults to the step's value. An undo is retried until it
+    succeeds or an operator resolves it, even if it's declined, and the remaining undos wait for it.
+
+    Attributes:
+        run: Takes the `SagaState` and the step's result, and performs the undo.
+        reconcile: As in `Intent`, but a function takes the same arguments as `run`.
+    """
+
+    run: Callable[[SagaState[T], Any], object]
+    _: KW_ONLY
+    reconcile: Callable[[SagaState[T], Any], object] | Literal["repeat"] | None = None
+
+
+@dataclass(frozen=True)
+class Step(IntentOptions, Generic[T]):
+    """One effect of a saga. It is provisional.
+
+    It also takes the options `idempotent`, `not_performed`, `provider`, `returns`, `grace`, `run_timeout` and
+    `reconcile_timeout` of an `Intent`.
+
+    Attributes:
+        name: Identifies the step in the journal. Never change it.
+        run: Takes the `SagaState`, makes one request, and returns its result.
+        undo: Each step in a saga's list has to state this: an `Undo`, `None` if the step is harmless, or "impossible".
+            From just before the first impossible step, the saga can't be cancelled, and only that step's own decline
+            undoes it. A decline of any later step is retried, unless that step is `optional`.
+        reconcile: As in `Intent`, but a function takes the `SagaState`.
+        permanent: The exceptions that mean a decline, besides those of the saga.
+        when: Takes the input, and returns whether the step applies. It's called when the saga starts, and its answer is
+            stored. To retire a step, pass `lambda _: False` until its last saga has ended.
+        optional: If the step is declined or gives up, carry on without it. While its outcome is unknown, the saga waits
+            as it does for any other step.
+        on_uncertain: "continue" carries on if nobody can tell whether the step has happened. That's only allowed with
+            `undo=None`. A decline is then retried, unless the step is `idempotent="forever"`.
+        give_up_after: As in `Intent`. Giving up counts as a decline, and doesn't apply where a decline is retried.
+    """
+
+    name: str
+    run: Callable[[SagaState[T]], object]
+    _: KW_ONLY
+    undo: Undo[T] | Literal["impossible"] | None = UNSTATED
+    reconcile: Callable[[SagaState[T]], object] | Literal["repeat"] | None = None
+    permanent: ExceptionTypes = ()
+    when: Callable[[T], bool] | None = None
+    optional: bool = False
+    on_uncertain: Literal["stop", "continue"] = "stop"
+    give_up_after: timedelta | None = None
+
+    @property
+    def may_pass_in_doubt(self) -> bool:
+        """Whether the saga can get past this step without knowing whether it has happened."""
+        return self.on_uncertain == "continue" and self.idempotent != "forever"
+
+
+@dataclass(frozen=True)
+class Wait(Generic[T]):
+    """Makes a saga wait for `Saga.answer`, whose value becomes this step's result. It is provisional.
+
+    Attributes:
+        name: Identifies the step in the journal. Never change it.
+        timeout: How long to wait once the saga has got here, as a `timedelta`, or `None` to wait for ever. After that,
+            the saga is undone.
+        poll: Takes the `SagaState`, and returns the answer, or `None` or `False` if there is none yet. One of the
+            saga's `permanent` exceptions counts as a decline.
+        every: The time between polls.
+        when: As in `Step`.
+        optional: After a timeout or a decline, carry on without an answer.
+    """
+
+    name: str
+    _: KW_ONLY
+    timeout: timedelta | None
+    poll: Callable[[SagaState[T]], object] | None = None
+    every: Duration = 60
+    when: Callable[[T], bool] | None = None
+    optional: bool = False

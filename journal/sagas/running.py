@@ -1,0 +1,45 @@
+"""The blocking parts of `Saga.start` and `Saga.run`, which both journals use between their calls of `recover`."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from journal.errors import IdentityConflictError, Refused, SequenceConflictError
+from journal.sagas import states, storage
+from journal.sagas.decisions import ENDINGS
+from journal.sagas.declarations import SagaState
+from journal.sagas.definition import Definition
+from journal.sync import Journal
+from recovery import Settled
+
+
+def start(j: Journal, saga: Definition, stream: str, value: object, actor: str) -> None:
+    """Store a saga's first event, unless it has one. Raise `IdentityConflictError` if that has another input."""
+    storage.require_cursor(j, saga)
+    try:
+        j.append(stream, saga.first_event(value), op_id="started", actor=actor, expected=0)
+    except (IdentityConflictError, SequenceConflictError, Refused) as error:
+        # The first request may have had another actor, or have reached a release with other steps.
+        loaded = j.load(stream)
+        if loaded.state.status == "new":
+            raise
+        if loaded.state.input != value:
+            raise IdentityConflictError(stream, "started", getattr(error, "position", loaded.cursor)) from None
+
+
+def begin(j: Journal, saga: Definition, stream: str, value: object, actor: str) -> int | SagaState[Any]:
+    """Start a saga. Return the cursor from which to recover its stream, or its state if nothing may run here."""
+    start(j, saga, stream, value, actor)
+    cursor = storage.read_cursor(j, saga, stream)
+    return states.read_state(j, saga, stream, j.load(stream).state) if cursor is None else cursor
+
+
+def go_on(j: Journal, saga: Definition, stream: str, settled: Settled) -> int | SagaState[Any]:
+    """Act like `begin` after a call of `recover`, whose commands may have stored further events."""
+    loaded = j.load(stream)
+    state = loaded.state
+    has_ended = state.status in ENDINGS and state.ending(state.status).step is None
+    has_more = settled.stopped is None and loaded.cursor > settled and not has_ended
+    if has_more and storage.read_cursor(j, saga, stream) is not None:
+        return int(settled)
+    return states.read_state(j, saga, stream, state)

@@ -1,0 +1,112 @@
+"""The reads and writes of sagas for which the journals have no public method."""
+
+# ruff: noqa: SLF001 - this module is the only one in its package that uses a journal's private members
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import partial
+from typing import Final, TypeVar
+
+import msgspec
+
+from journal._base import storage
+from journal._base.format.tables import STREAMS
+from journal._base.primitives import holds
+from journal._base.primitives.rows import pages
+from journal._engine.consumers.consume import create_cursor
+from journal._engine.consumers.repairs import cursor_actions
+from journal._engine.log import cursors
+from journal.aio import AsyncJournal
+from journal.sagas import decisions
+from journal.sagas.definition import Definition
+from journal.sync import Journal
+
+R = TypeVar("R")
+
+
+class _Kind(msgspec.Struct):
+    """The part of a stored event that shows whether it's a saga's last."""
+
+    kind: str = ""
+
+
+_decode_kind: Final = msgspec.json.Decoder(_Kind).decode
+
+
+async def in_thread(j: AsyncJournal, function: Callable[[], R]) -> R:
+    """Call a function in one of a journal's threads. The event loop's own executor only has a few."""
+    j._handle.check()
+    result: R = await j._handle.pool.run(function)
+    return result
+
+
+def check_reducer(j: Journal, saga: Definition) -> None:
+    """Raise `TypeError` unless a journal was opened with a saga's reducer."""
+    aggregate = j._handle.hooks.aggregate_of(saga.reducer.prefix)
+    if aggregate is None or aggregate.reducer.apply is not decisions.apply:
+        raise TypeError(
+            f"the journal lacks the reducer of saga {saga.name!r}. Open it with state=saga.reducer, or add that to the "
+            "list of your other reducers."
+        )
+
+
+def require_cursor(j: Journal, saga: Definition) -> None:
+    """Check the reducer, and create a saga's cursor if it's missing.
+
+    The cursor is a consumer's, so that a status raises the alarm if nothing runs it. It also keeps the events that
+    nothing has handled from being deleted.
+    """
+    check_reducer(j, saga)
+    if j._read(lambda _: cursors.read_row(j._ctx.store.recent(), saga.name)) is not None:
+        return
+    # Older events may be compacted or of other types, so only read them if the cursor was deleted. Another process
+    # can't start a saga between this check and our commit, because it would create the cursor first.
+    has_sagas = j._read(lambda reader: next(_scan_streams(reader, saga), None)) is not None
+    j._run(create_cursor(j._ctx, j._handle.hooks, saga.name, "beginning" if has_sagas else "end"))
+
+
+def read_cursor(j: Journal, saga: Definition, stream: str) -> int | None:
+    """Return the position of a saga's consumer, or `None` if nothing else may run a stream's events in its place.
+
+    A numeric cursor knows nothing of a pause, a parked event or a restore's hold on the consumer.
+    """
+    row, actions, is_held = j._read(
+        storage.read_together,
+        partial(cursors.read_row, name=saga.name),
+        partial(cursor_actions.read_index, name=saga.name, indexes=j._ctx.action_indexes),
+        partial(holds.is_held, stream=stream, consumer=saga.name),
+    )
+    if row is None or actions.pause is not None or is_held:
+        return None
+    if actions.passed and any(event.position in actions.passed for event in j.read(stream)):
+        return None
+    return int(row.cursor)
+
+
+def find_open(j: Journal, saga: Definition) -> list[str]:
+    """Return the streams of a saga whose last event isn't known to be an ending. No state is loaded for that."""
+
+    def read(reader: storage.Reader) -> list[str]:
+        streams = []
+        for page in pages(_scan_streams(reader, saga)):
+            remaining = {row.position: row.key[len(STREAMS) :].decode() for row in page}
+            while remaining:
+                for row in reader.read_records(sorted(remaining)):
+                    stream = remaining.pop(row.position)
+                    if not _is_ending(row):
+                        streams.append(stream)
+        return sorted(streams)
+
+    return j._read(read)
+
+
+def _scan_streams(reader: storage.Reader, saga: Definition) -> Iterator[storage.Row]:
+    return storage.checked(storage.scan_all(reader, STREAMS + saga.reducer.prefix.encode()))
+
+
+def _is_ending(row: storage.Row) -> bool:
+    with suppress(msgspec.DecodeError):  # A compacted or erased event has no payload.
+        return _decode_kind(getattr(row.record, "payload", b"")).kind in decisions.ENDINGS
+    return False

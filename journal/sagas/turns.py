@@ -1,0 +1,199 @@
+"""Yields the effects of a saga's events.
+
+None of the application's code decides what an event yields, so every replay asks for the same keys. A decline only
+stores "cancelled", as a cancellation or a deadline does, and the turn of that one event does all the undoing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from copy import deepcopy
+from typing import Any
+
+from journal.errors import EffectFailedError, EffectPrunedError, EffectUnresolvedError, RetryAfter
+from journal.sagas import decisions, states
+from journal.sagas.decisions import Decisions, SagaEvent, decide
+from journal.sagas.declarations import SagaState, Step, Wait
+from journal.sagas.definition import Definition, lacking_step, step_key
+from journal.sync import Journal
+from journal.values import Committed
+from recovery import Execute, Intent
+
+Items = Iterator[Intent | Execute]
+CallPoll = Callable[[Callable[[SagaState[Any]], object], SagaState[Any]], object]
+"""Calls a poll, and waits for its result if it's a coroutine function."""
+
+
+def intents(j: Journal, saga: Definition, call_poll: CallPoll | None, event: Committed) -> Iterable[Intent | Execute]:
+    """Return an event's effects. Without `call_poll`, polling is left to another reader of the event."""
+    if not event.stream.startswith(saga.reducer.prefix):
+        return []
+    if event.epoch > 1:  # The old results would be reused, so a refunded order could ship without a charge.
+        raise ValueError(
+            f"{event.stream!r} was reset, but a saga can't run twice. Dismiss its events, and start it with another ID."
+        )
+    kind, name = event.data.kind, event.data.step
+    if kind in ("answered", "committed") or (kind in decisions.ENDINGS and name is None):
+        return []
+    if kind == "waiting" and (call_poll is None or _has_no_poll(saga.by_name.get(name))):
+        return []
+    return _run_turn(j, saga, call_poll, event)
+
+
+def _has_no_poll(step: object) -> bool:
+    return isinstance(step, Wait) and step.poll is None
+
+
+def _run_turn(j: Journal, saga: Definition, call_poll: Any, event: Committed) -> Items:
+    """Do the reading in a generator, which runs in the event's worker and so doesn't delay other sagas."""
+    turn = _Turn(j, saga, event.stream)
+    kind, name = event.data.kind, event.data.step
+    if kind in ("started", "resumed", "skipped"):
+        yield from turn.run_steps(after=name)
+    elif kind == "waiting":
+        yield turn.poll(name, call_poll)
+    elif kind == "cancelled":
+        yield from turn.run_undos()
+    else:
+        yield from turn.notify(name, kind)
+
+
+class _Turn:
+    """One replay of one event."""
+
+    def __init__(self, j: Journal, saga: Definition, stream: str) -> None:
+        self._j = j
+        self._saga = saga
+        self._stream = stream
+        self._state: Decisions[Any] = j.load(stream).state
+        self._steps = saga.steps_for(stream, self._state)
+        self._names = list(self._state.steps)
+        self._results: dict[str, Any] = {}
+        self._read_count = 0  # how many of `_names` have been read for `_results`
+
+    def run_steps(self, *, after: str | None) -> Items:
+        """Yield the steps that follow another, up to the next `Wait` or the end."""
+        roles = list(self._state.steps.values())
+        last_undoable = roles.index("impossible") if "impossible" in roles else len(roles)
+        for index in range(self._names.index(after) + 1 if after else 0, len(roles)):
+            step = self._steps[self._names[index]]
+            may_fail = index <= last_undoable or step.optional or step.name in self._state.skipped
+            if isinstance(step, Wait):
+                has_deadline = may_fail and step.timeout is not None
+                deadline: Any = (step.timeout, _failure(step, decisions.TIMED_OUT)) if has_deadline else None
+                yield decide(self._stream, SagaEvent("waiting", step.name), deadline)
+                return
+            if index == last_undoable:
+                yield decide(self._stream, SagaEvent("committed", step.name))
+            yield self._step_intent(step, may_fail=may_fail)
+        yield decide(self._stream, self._state.ending("done"))
+
+    def _step_intent(self, step: Step[Any], *, may_fail: bool) -> Intent:
+        saga = self._state_at(step.name, "running")
+        if not may_fail:
+            return self._saga.step_intent(self._stream, step, saga, may_fail=False)
+        # An operator could resend a step that was passed in doubt, and its decline must not undo the saga then.
+        if step.may_pass_in_doubt:
+            return self._saga.step_intent(self._stream, step, saga, may_fail=False, give_up_if=self._is_cancelled)
+        return self._saga.step_intent(
+            self._stream,
+            step,
+            saga,
+            may_fail=True,
+            give_up_if=self._is_cancelled,
+            on_permanent_failure=lambda _: [decide(self._stream, _failure(step, None))],
+        )
+
+    def _is_cancelled(self) -> bool:
+        return bool(self._j.load(self._stream).state.is_cancelled)
+
+    def poll(self, name: str, call_poll: CallPoll) -> Execute:
+        """Return the command that ends a wait, or raise `RetryAfter`."""
+        state, wait = self._state, self._steps[name]
+        if (state.status, state.step) != ("waiting", name):  # The command has either run already, or will be refused.
+            return decide(self._stream, SagaEvent("answered", name))
+        saga = self._state_at(name, "waiting")
+        declines = self._saga.permanent if wait.optional or state.committed is None else ()
+        try:
+            answer = call_poll(wait.poll, saga)
+        except declines as error:
+            return decide(self._stream, _failure(wait, type(error).__name__))
+        if answer is None or answer is False:
+            raise RetryAfter(wait.every)
+        return decide(self._stream, SagaEvent("answered", name, answer))
+
+    def run_undos(self) -> Items:
+        """Yield the undo of each step that has happened, in reverse."""
+        state = self._state
+        begun = [name for name in self._names if name == state.reached or self._has_record(name)]
+        # The steps after these have never started, and they would give up if they had a turn now.
+        passed = self._names[: self._names.index(begun[-1]) + 1] if begun else []
+        self._read_results(len(passed))
+        reason = states.find_reason(state, states.read_steps(self._j, self._stream))
+        for name in reversed(passed):
+            if state.steps[name] == "undoable" and name in self._results:
+                saga = states.copy_for(self._stream, state, self._results, "undoing", state.step, reason)
+                yield self._saga.undo_intent(self._stream, self._steps[name], saga, deepcopy(self._results[name]))
+        yield decide(self._stream, state.ending("undone"))
+
+    def notify(self, name: str, ending: str) -> Items:
+        """Yield the notification for a saga's ending."""
+        if not self._saga.can_play(name, ending):
+            with suppress(EffectPrunedError):
+                record = self._j.get_effect(step_key(self._stream, name))
+                if record is None or record.phase != "accepted":
+                    raise lacking_step(self._stream, name, ending)
+            return
+        saga = states.read_state(self._j, self._saga, self._stream, self._state)
+        yield self._saga.step_intent(self._stream, self._steps[name], saga, may_fail=True)
+
+    def _state_at(self, name: str, status: str) -> SagaState[Any]:
+        """Return the state for a step's functions. It only has earlier results, so it's the same in every attempt."""
+        self._read_results(self._names.index(name))
+        return states.copy_for(self._stream, self._state, self._results, status, name, None)
+
+    def _read_results(self, count: int) -> None:
+        """Add the results of the first steps to `_results`. Raise if the saga can't go on without one of them."""
+        state = self._state
+        for name in self._names[self._read_count : count]:
+            if name in state.answers:
+                self._results[name] = state.answers[name]
+            elif state.steps[name] != "wait" and name not in state.skipped:
+                self._read_result(name)
+        self._read_count = count
+
+    def _read_result(self, name: str) -> None:
+        key = step_key(self._stream, name)
+        try:
+            self._results[name] = self._j.result(key, returns=self._steps[name].returns)
+        except EffectFailedError:  # It certainly didn't happen.
+            pass
+        except (EffectUnresolvedError, EffectPrunedError) as error:
+            is_harmless = self._state.steps[name] != "undoable"
+            is_lost = isinstance(error, EffectPrunedError) or error.record is None
+            if is_lost and self._state.status != "done":
+                if self._state.status == "undone" or (is_harmless and self._state.is_cancelled):
+                    return
+                raise _lost_step(key) from error
+            # A step in doubt must be settled before its undo. Going forward, the engine has let the saga pass it.
+            if self._state.status == "undoing" and not is_harmless:
+                raise
+
+    def _has_record(self, name: str) -> bool:
+        try:
+            return self._j.get_effect(step_key(self._stream, name)) is not None
+        except EffectPrunedError:
+            return True
+
+
+def _failure(step: Step[Any] | Wait[Any], reason: str | None) -> SagaEvent:
+    return SagaEvent("skipped" if step.optional else "cancelled", step.name, reason)
+
+
+def _lost_step(key: tuple[str, ...]) -> LookupError:
+    return LookupError(
+        f"the saga has passed the step {key[-1]!r}, but its record was pruned, cleared or lost. Look up its result at "
+        f"the provider. Then call j.clear_effect({key!r}, reason='lost'), and record the result with "
+        f"j.effect({key!r}, run=lambda: result)."
+    )
