@@ -33,8 +33,8 @@ class SagaState(Generic[T]):
         input: The input with which the saga was started.
         status: "running", "waiting", "done", "undoing" or "undone".
         step: The current step. After a decline or a missed deadline, it's the step that was the cause.
-        results: By name, the result of each step that has happened and the answer of each `Wait`. A step's own
-            functions only get the earlier ones. A step that was left out or skipped has none.
+        results: By name, the result of each step that has happened and the answer of each `Wait`. A step's `run`
+            and `reconcile` only get the earlier ones. A step that was left out or skipped has none.
         reason: Why the saga is being undone: the step's error, "timed out", or what you passed to `cancel`.
     """
 
@@ -128,7 +128,8 @@ class Wait(Generic[T]):
             the saga is undone.
         poll: Takes the `SagaState`, and returns the answer, or `None` or `False` if there is none yet. One of the
             saga's `permanent` exceptions counts as a decline.
-        every: The time between polls.
+        every: The time between polls. An answer, a cancellation or a timeout is stored at once, but a consumer only
+            continues the saga when the next poll is due.
         when: As in `Step`.
         optional: After a timeout or a decline, carry on without an answer.
     """

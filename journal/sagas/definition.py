@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from copy import deepcopy
 from dataclasses import fields
 from functools import partial
 from typing import Any, Final, NoReturn
@@ -22,7 +23,7 @@ _NEEDS: Final = {"undoable": "a Step with an Undo", "wait": "a Wait"} | dict.fro
 """What a release has to declare for each role. A role from a later version of the library has to stop this one."""
 
 
-class Definition:
+class SagaDefinition:
     """A valid list of steps. `notices` has the notification for each ending, or `None`."""
 
     def __init__(
@@ -120,7 +121,9 @@ def as_tuple(types: ExceptionTypes) -> tuple[type[Exception], ...]:
 
 
 def _new_intent(key: tuple[str, ...], action: Any, arguments: tuple[object, ...], **options: Any) -> Intent:
-    reconcile = partial(action.reconcile, *arguments) if callable(action.reconcile) else action.reconcile
+    reconcile = action.reconcile
+    if callable(reconcile):  # It needs its own copy, because `run` may follow it in the same turn.
+        reconcile = partial(reconcile, *deepcopy(arguments))
     return Intent(key, partial(action.run, *arguments), reconcile=reconcile, **options)
 
 

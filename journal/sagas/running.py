@@ -8,12 +8,12 @@ from journal.errors import IdentityConflictError, Refused, SequenceConflictError
 from journal.sagas import states, storage
 from journal.sagas.decisions import ENDINGS
 from journal.sagas.declarations import SagaState
-from journal.sagas.definition import Definition
+from journal.sagas.definition import SagaDefinition
 from journal.sync import Journal
 from recovery import Settled
 
 
-def start(j: Journal, saga: Definition, stream: str, value: object, actor: str) -> None:
+def start(j: Journal, saga: SagaDefinition, stream: str, value: object, actor: str) -> None:
     """Store a saga's first event, unless it has one. Raise `IdentityConflictError` if that has another input."""
     storage.require_cursor(j, saga)
     try:
@@ -27,14 +27,14 @@ def start(j: Journal, saga: Definition, stream: str, value: object, actor: str) 
             raise IdentityConflictError(stream, "started", getattr(error, "position", loaded.cursor)) from None
 
 
-def begin(j: Journal, saga: Definition, stream: str, value: object, actor: str) -> int | SagaState[Any]:
+def begin(j: Journal, saga: SagaDefinition, stream: str, value: object, actor: str) -> int | SagaState[Any]:
     """Start a saga. Return the cursor from which to recover its stream, or its state if nothing may run here."""
     start(j, saga, stream, value, actor)
     cursor = storage.read_cursor(j, saga, stream)
     return states.read_state(j, saga, stream, j.load(stream).state) if cursor is None else cursor
 
 
-def go_on(j: Journal, saga: Definition, stream: str, settled: Settled) -> int | SagaState[Any]:
+def go_on(j: Journal, saga: SagaDefinition, stream: str, settled: Settled) -> int | SagaState[Any]:
     """Act like `begin` after a call of `recover`, whose commands may have stored further events."""
     loaded = j.load(stream)
     state = loaded.state

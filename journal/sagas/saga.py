@@ -19,7 +19,7 @@ from journal.errors import EffectPrunedError, IdentityConflictError, Refused, St
 from journal.sagas import decisions, running, states, storage, turns, validation
 from journal.sagas.decisions import SagaEvent
 from journal.sagas.declarations import SagaState, Step, T, Wait
-from journal.sagas.definition import Definition
+from journal.sagas.definition import SagaDefinition
 from journal.sync import Journal
 from journal.values import Committed
 from recovery import Execute, Intent, Retry, Settled
@@ -65,7 +65,7 @@ class Saga(Generic[T]):
         on_undone: Step[T] | None = None,
     ) -> None:
         validation.check_saga(name, steps, [on_done, on_undone], permanent)
-        self._definition = Definition(name, input_type, steps, {"done": on_done, "undone": on_undone}, permanent)
+        self._definition = SagaDefinition(name, input_type, steps, {"done": on_done, "undone": on_undone}, permanent)
         self.name = name
         self.reducer = self._definition.reducer
 
@@ -146,8 +146,9 @@ class Saga(Generic[T]):
     def _decide(self, j: Journal, stream: str, event: SagaEvent, actor: str) -> None:
         """Store an answer or a cancellation, unless it already holds."""
         storage.check_reducer(j, self._definition)
+        key = f"{stream} answered {event.step}" if event.step else f"{stream} cancelled"
         try:
-            j.execute(decisions.record, stream, event, None, key=f"{stream} {event.kind} {event.step}", actor=actor)
+            j.execute(decisions.record, stream, event, None, key=key, actor=actor)
         except (Refused, IdentityConflictError, EffectPrunedError):
             state = j.load(stream).state
             is_repeat = state.answers.get(event.step) == event.value if event.step else state.is_cancelled

@@ -10,12 +10,12 @@ from typing import Any, cast
 from journal.errors import EffectPrunedError
 from journal.sagas.decisions import Decisions
 from journal.sagas.declarations import SagaState, Status
-from journal.sagas.definition import Definition, step_key
+from journal.sagas.definition import SagaDefinition, step_key
 from journal.sync import Journal
 from journal.values import EffectRecord
 
 
-def read_state(j: Journal, saga: Definition, stream: str, state: Decisions[Any]) -> SagaState[Any]:
+def read_state(j: Journal, saga: SagaDefinition, stream: str, state: Decisions[Any]) -> SagaState[Any]:
     """Return what `Saga.get` shows for a saga that has started. Pruned results are left out."""
     records = read_steps(j, stream)
     results = {}
@@ -24,10 +24,11 @@ def read_state(j: Journal, saga: Definition, stream: str, state: Decisions[Any])
         if name in state.answers:
             results[name] = state.answers[name]
         elif record is not None and record.phase == "accepted":
-            # The record has the result as plain JSON, unless it was erased.
+            # The record has the result as plain JSON, but there an erased result looks like `None`.
             returns = getattr(saga.by_name.get(name), "returns", None)
+            is_at_hand = returns is None and record.proof is not None
             with suppress(EffectPrunedError):
-                results[name] = record.proof if returns is None else j.result(record.key, returns=returns)
+                results[name] = record.proof if is_at_hand else j.result(record.key, returns=returns)
     status = cast("Status", state.status)
     step = current_step(state, records)
     return SagaState(id_of(stream), state.input, status, step, results, find_reason(state, records))

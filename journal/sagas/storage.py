@@ -20,19 +20,19 @@ from journal._engine.consumers.repairs import cursor_actions
 from journal._engine.log import cursors
 from journal.aio import AsyncJournal
 from journal.sagas import decisions
-from journal.sagas.definition import Definition
+from journal.sagas.definition import SagaDefinition
 from journal.sync import Journal
 
 R = TypeVar("R")
 
 
-class _Kind(msgspec.Struct):
+class _StoredKind(msgspec.Struct):
     """The part of a stored event that shows whether it's a saga's last."""
 
     kind: str = ""
 
 
-_decode_kind: Final = msgspec.json.Decoder(_Kind).decode
+_decode_kind: Final = msgspec.json.Decoder(_StoredKind).decode
 
 
 async def in_thread(j: AsyncJournal, function: Callable[[], R]) -> R:
@@ -42,7 +42,7 @@ async def in_thread(j: AsyncJournal, function: Callable[[], R]) -> R:
     return result
 
 
-def check_reducer(j: Journal, saga: Definition) -> None:
+def check_reducer(j: Journal, saga: SagaDefinition) -> None:
     """Raise `TypeError` unless a journal was opened with a saga's reducer."""
     aggregate = j._handle.hooks.aggregate_of(saga.reducer.prefix)
     if aggregate is None or aggregate.reducer.apply is not decisions.apply:
@@ -52,7 +52,7 @@ def check_reducer(j: Journal, saga: Definition) -> None:
         )
 
 
-def require_cursor(j: Journal, saga: Definition) -> None:
+def require_cursor(j: Journal, saga: SagaDefinition) -> None:
     """Check the reducer, and create a saga's cursor if it's missing.
 
     The cursor is a consumer's, so that a status raises the alarm if nothing runs it. It also keeps the events that
@@ -67,7 +67,7 @@ def require_cursor(j: Journal, saga: Definition) -> None:
     j._run(create_cursor(j._ctx, j._handle.hooks, saga.name, "beginning" if has_sagas else "end"))
 
 
-def read_cursor(j: Journal, saga: Definition, stream: str) -> int | None:
+def read_cursor(j: Journal, saga: SagaDefinition, stream: str) -> int | None:
     """Return the position of a saga's consumer, or `None` if nothing else may run a stream's events in its place.
 
     A numeric cursor knows nothing of a pause, a parked event or a restore's hold on the consumer.
@@ -80,12 +80,14 @@ def read_cursor(j: Journal, saga: Definition, stream: str) -> int | None:
     )
     if row is None or actions.pause is not None or is_held:
         return None
-    if actions.passed and any(event.position in actions.passed for event in j.read(stream)):
-        return None
+    if actions.passed:
+        events = j.read(stream, after=j.store.floor(stream))
+        if any(event.position in actions.passed for event in events):
+            return None
     return int(row.cursor)
 
 
-def find_open(j: Journal, saga: Definition) -> list[str]:
+def find_open(j: Journal, saga: SagaDefinition) -> list[str]:
     """Return the streams of a saga whose last event isn't known to be an ending. No state is loaded for that."""
 
     def read(reader: storage.Reader) -> list[str]:
@@ -102,7 +104,7 @@ def find_open(j: Journal, saga: Definition) -> list[str]:
     return j._read(read)
 
 
-def _scan_streams(reader: storage.Reader, saga: Definition) -> Iterator[storage.Row]:
+def _scan_streams(reader: storage.Reader, saga: SagaDefinition) -> Iterator[storage.Row]:
     return storage.checked(storage.scan_all(reader, STREAMS + saga.reducer.prefix.encode()))
 
 

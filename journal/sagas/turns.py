@@ -15,7 +15,7 @@ from journal.errors import EffectFailedError, EffectPrunedError, EffectUnresolve
 from journal.sagas import decisions, states
 from journal.sagas.decisions import Decisions, SagaEvent, decide
 from journal.sagas.declarations import SagaState, Step, Wait
-from journal.sagas.definition import Definition, lacking_step, step_key
+from journal.sagas.definition import SagaDefinition, lacking_step, step_key
 from journal.sync import Journal
 from journal.values import Committed
 from recovery import Execute, Intent
@@ -25,7 +25,9 @@ CallPoll = Callable[[Callable[[SagaState[Any]], object], SagaState[Any]], object
 """Calls a poll, and waits for its result if it's a coroutine function."""
 
 
-def intents(j: Journal, saga: Definition, call_poll: CallPoll | None, event: Committed) -> Iterable[Intent | Execute]:
+def intents(
+    j: Journal, saga: SagaDefinition, call_poll: CallPoll | None, event: Committed
+) -> Iterable[Intent | Execute]:
     """Return an event's effects. Without `call_poll`, polling is left to another reader of the event."""
     if not event.stream.startswith(saga.reducer.prefix):
         return []
@@ -45,9 +47,9 @@ def _has_no_poll(step: object) -> bool:
     return isinstance(step, Wait) and step.poll is None
 
 
-def _run_turn(j: Journal, saga: Definition, call_poll: Any, event: Committed) -> Items:
+def _run_turn(j: Journal, saga: SagaDefinition, call_poll: Any, event: Committed) -> Items:
     """Do the reading in a generator, which runs in the event's worker and so doesn't delay other sagas."""
-    turn = _Turn(j, saga, event.stream)
+    turn = _SagaTurn(j, saga, event.stream)
     kind, name = event.data.kind, event.data.step
     if kind in ("started", "resumed", "skipped"):
         yield from turn.run_steps(after=name)
@@ -59,10 +61,10 @@ def _run_turn(j: Journal, saga: Definition, call_poll: Any, event: Committed) ->
         yield from turn.notify(name, kind)
 
 
-class _Turn:
+class _SagaTurn:
     """One replay of one event."""
 
-    def __init__(self, j: Journal, saga: Definition, stream: str) -> None:
+    def __init__(self, j: Journal, saga: SagaDefinition, stream: str) -> None:
         self._j = j
         self._saga = saga
         self._stream = stream
@@ -175,7 +177,7 @@ class _Turn:
             if is_lost and self._state.status != "done":
                 if self._state.status == "undone" or (is_harmless and self._state.is_cancelled):
                     return
-                raise _lost_step(key) from error
+                raise _lost_step(self._saga.name, key) from error
             # A step in doubt must be settled before its undo. Going forward, the engine has let the saga pass it.
             if self._state.status == "undoing" and not is_harmless:
                 raise
@@ -191,9 +193,10 @@ def _failure(step: Step[Any] | Wait[Any], reason: str | None) -> SagaEvent:
     return SagaEvent("skipped" if step.optional else "cancelled", step.name, reason)
 
 
-def _lost_step(key: tuple[str, ...]) -> LookupError:
+def _lost_step(consumer: str, key: tuple[str, ...]) -> LookupError:
+    # Without the pause, a worker could replay the step's event between the two calls, and would run the step again.
     return LookupError(
-        f"the saga has passed the step {key[-1]!r}, but its record was pruned, cleared or lost. Look up its result at "
-        f"the provider. Then call j.clear_effect({key!r}, reason='lost'), and record the result with "
-        f"j.effect({key!r}, run=lambda: result)."
+        f"the saga has passed the step {key[-1]!r}, but its record was pruned, erased or cleared. Look up its result "
+        f"at the provider. Then pause the consumer {consumer!r}, call j.clear_effect({key!r}, reason='lost'), record "
+        f"the result as plain JSON with j.effect({key!r}, run=lambda: result), and resume the consumer."
     )

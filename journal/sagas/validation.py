@@ -47,7 +47,7 @@ def check_saga(name: str, steps: Sequence[object], notices: Sequence[object], pe
             else:
                 _check_listed_step(step)
                 is_committed = is_committed or step.undo == "impossible"
-    for notice in filter(None, notices):
+    for notice in (each for each in notices if each is not None):
         if not isinstance(notice, Step):
             raise TypeError(f"on_done and on_undone of saga {name!r} must be Step objects, not {notice!r:.80}.")
         with _naming(name, notice, names):
