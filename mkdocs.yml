@@ -146,6 +146,7 @@ nav:
           - api/events.md
           - api/effects.md
           - api/recovery.md
+          - api/sagas.md
           - api/timers.md
           - api/maintenance.md
           - api/async-journal.md
