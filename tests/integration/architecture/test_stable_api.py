@@ -44,6 +44,7 @@ def provisional_attributes() -> set[str]:
     modules = (journal, journal.admin, journal.store, journal.testing, errors, values)
     classes = {cls for module in modules for _, cls in inspect.getmembers(module, inspect.isclass)}
     members = {member for cls in classes for member in stable_api.public_members(cls)}
+    members.remove("get")  # This is usually a dict's. A program that calls `Saga.get` also has to name `Saga`.
     return members - {last_part(name) for name in STABLE}
 
 

@@ -207,3 +207,64 @@ def invalid_calls(j: Journal, wrong: Callable[[int], str]) -> None:
     journal.open_async("orders.journal", operations=Receipt)  # type: ignore[call-arg]  # misspelled parameter
     journal.open_async("orders.journal", grace="60")  # type: ignore[arg-type]  # not a duration
     journal.open_asnyc("orders.journal")  # type: ignore[attr-defined]  # misspelled name
+
+
+class Order(msgspec.Struct):
+    cents: int
+
+
+def charge_order(saga: journal.SagaState[Order]) -> str:
+    return str(saga.input.cents)
+
+
+async def refund_order(saga: journal.SagaState[Order], receipt: str) -> None:
+    pass
+
+
+def is_large(order: Order) -> bool:
+    return order.cents > 100
+
+
+def print_receipt(saga: journal.SagaState[Receipt], *_: object) -> None:
+    pass
+
+
+def is_numbered(receipt: Receipt) -> bool:
+    return bool(receipt.number)
+
+
+orders = journal.Saga(
+    "order",
+    Order,
+    [
+        journal.Step("charge", charge_order, reconcile=charge_order, undo=journal.Undo(refund_order)),
+        journal.Wait("approval", timeout=timedelta(days=1), when=is_large, poll=charge_order),
+        journal.Wait("payment", timeout=None),
+        journal.Step("ship", lambda saga: saga.input.cents, undo="impossible"),
+    ],
+    on_done=journal.Step("mail", charge_order),
+)
+
+
+def use_saga(j: Journal) -> None:
+    assert_type(orders.run(j, "1", Order(5)), journal.SagaState[Order])
+    assert_type(orders.get(j, "1"), journal.SagaState[Order] | None)
+    with orders.consumer(j):
+        orders.cancel(j, "1")
+    orders.start(j, "1", Receipt("7"))  # type: ignore[call-overload]
+
+
+async def use_saga_async(j: AsyncJournal) -> None:
+    assert_type(await orders.run(j, "1", Order(5)), journal.SagaState[Order])
+    assert_type(await orders.unfinished(j), list[journal.SagaState[Order]])
+    async with orders.consumer(j):
+        await orders.answer(j, "1", "approval")
+
+
+def use_functions_of_another_input() -> None:
+    step, undo = journal.Step("print", print_receipt, undo=None), journal.Undo(print_receipt)
+    journal.Saga("order", Order, [step])  # type: ignore[misc]
+    journal.Saga("order", Order, [journal.Step("print", print_receipt, undo=None)])  # type: ignore[misc]
+    journal.Saga("order", Order, [journal.Step("charge", charge_order, undo=undo)])  # type: ignore[misc]
+    journal.Saga("order", Order, [journal.Wait("approval", timeout=None, poll=print_receipt)])  # type: ignore[misc]
+    journal.Saga("order", Order, [journal.Wait("approval", timeout=None, when=is_numbered)])  # type: ignore[misc]

@@ -1,0 +1,1 @@
+"""`Saga`, through both APIs and on both stores."""

@@ -1,0 +1,176 @@
+"""`run`, `recover` and `consumer`, and their cursor."""
+
+from datetime import timedelta
+from uuid import uuid4
+
+import pytest
+
+from journal import NotPerformed, RetryAfter, Saga
+from tests.contract.sagas.shop import DAY, OPERATOR, Declined, Order, Orders, approval
+from tests.support.threads import wait_until
+
+TEN_MINUTES = 600 * 10**9
+
+
+@pytest.mark.parametrize("method", ["start", "run"])
+def test_missing_worker_raises_the_alarm(shop, clock, method):
+    orders = shop.release("charge")
+    getattr(orders, method)("1", Order())
+    assert not orders.j.admin.status().needs_operator
+
+    clock.advance(TEN_MINUTES)
+    getattr(orders, method)("2", Order())
+
+    assert orders.j.admin.status().needs_operator
+    orders.work()
+    assert not orders.j.admin.status().needs_operator
+
+
+def test_cron_job_that_has_stopped_raises_the_alarm(shop, clock):
+    orders = shop.release("charge")
+    orders.work()
+    orders.begin()
+
+    orders.start("2", Order())
+    clock.advance(TEN_MINUTES)
+
+    assert orders.j.admin.status().needs_operator
+
+
+def test_new_cursor_starts_at_the_end(shop):
+    orders = shop.release("charge")
+    orders.j.effect("other", run=lambda: None)
+    head = orders.j.head()
+
+    orders.start("1", Order())
+
+    assert orders.j.cursor("order") == head
+
+
+def test_deleted_cursor_starts_again_before_the_open_sagas(shop):
+    orders = shop.release("charge", "ship")
+    orders.begin()
+    orders.start("2", Order())
+    orders.j.admin.move_cursor("order", None, force=True, **OPERATOR)
+
+    assert orders.work() == []
+
+    assert (orders.get("2").status, shop.done) == ("done", ["charge", "ship"] * 2)
+
+
+def test_journal_without_the_reducer_is_refused_by_each_method(shop, open_journal, clock):
+    saga = Saga("order", Order, [approval()])
+    j = open_journal()
+    orders = Orders(saga, j, clock)
+    calls = [("start", "1", Order()), ("run", "1", Order()), ("answer", "1", "approval"), ("cancel", "1"), ("get", "1")]
+
+    for method, *arguments in [*calls, ("unfinished",), ("recover",)]:
+        with pytest.raises(TypeError, match=r"Open it with state=saga\.reducer"):
+            getattr(orders, method)(*arguments)
+    with pytest.raises(TypeError, match="lacks the reducer"), orders.consumer():
+        pass
+
+    assert j.head() == 0
+
+
+def test_forgotten_journal_argument_raises():
+    with pytest.raises(TypeError, match="must be an open Journal"):
+        Saga("order", Order, [approval()]).cancel("1", "too late")
+
+
+def test_two_sagas_share_a_journal(shop, open_journal, clock):
+    sagas = [Saga("order", Order, [shop.step("charge")]), Saga("order-return", dict, [shop.step("refund")])]
+    j = open_journal(state=[each.reducer for each in sagas])
+    orders, returns = (Orders(each, j, clock) for each in sagas)
+    returns.start("1", {})
+
+    assert (orders.begin(), shop.done, orders.unfinished()) == ([], ["charge"], [])
+    assert (returns.work(), shop.done) == ([], ["charge", "refund"])
+
+
+@pytest.mark.parametrize("error", [NotPerformed("down"), TimeoutError(), RetryAfter(3600)])
+def test_run_returns_at_a_failure_and_leaves_it_to_the_worker(shop, error):
+    orders = shop.release("charge", shop.step("ship", idempotent="forever"))
+    shop.before["ship"] = error
+
+    state = orders.run("1", Order())
+
+    assert (state.status, state.step, state.results) == ("running", "ship", {"charge": "charge-1"})
+    shop.before.clear()
+    assert (orders.work(after=DAY), shop.done) == ([], ["charge", "ship"])
+
+
+def test_run_only_runs_its_own_saga(shop):
+    orders = shop.release("charge")
+    orders.start("other", Order())
+
+    assert orders.run(uuid4(), Order()).status == "done"
+
+    assert [each.id for each in orders.unfinished()] == ["other"]
+
+
+def test_run_does_nothing_while_the_cursor_is_paused(shop):
+    orders = shop.release("charge")
+    orders.work()
+    orders.j.admin.pause("order", **OPERATOR)
+
+    assert (orders.run("1", Order()).status, shop.done) == ("running", [])
+
+    orders.j.admin.resume("order", **OPERATOR)
+    assert orders.run("1", Order()).status == "done"
+
+
+@pytest.mark.parametrize("is_dismissed", [False, True])
+def test_run_does_nothing_for_a_saga_whose_event_is_parked(shop, is_dismissed):
+    orders = shop.release("charge")
+    shop.before["charge"] = NotPerformed("down")
+    (left,) = orders.begin()
+    shop.before.clear()
+    orders.j.admin.park_event("order", left.position, **OPERATOR)
+    if is_dismissed:
+        orders.j.admin.dismiss_event("order", left.position, **OPERATOR)
+
+    assert (orders.run("1", Order()).status, shop.done) == ("running", [])
+
+    assert orders.run("2", Order()).status == "done"
+
+
+def test_cancelled_saga_is_undone_after_its_failed_event_was_dismissed(shop):
+    orders = shop.release("charge", "ship")
+    shop.before["ship"] = NotPerformed("down")
+    (left,) = orders.begin()
+    orders.j.admin.park_event("order", left.position, **OPERATOR)
+    orders.j.admin.dismiss_event("order", left.position, **OPERATOR)
+
+    orders.cancel("1")
+
+    assert (orders.work(), shop.done) == ([], ["charge", "uncharge"])
+
+
+def test_consumer_and_run_race_without_repeating_anything(shop):
+    orders = shop.release("charge", "ship")
+    shop.before["ship"] = Declined()
+
+    with orders.consumer(concurrency=4):
+        for number in range(5):
+            orders.run(str(number), Order())
+        wait_until(lambda: orders.unfinished() == [])
+
+    assert sorted(shop.done) == ["charge"] * 5 + ["uncharge"] * 5
+
+
+def test_unfinished_lists_the_open_sagas_by_id(shop, small_pages):
+    orders = shop.with_approval(timeout=timedelta(hours=1))
+    for id_ in "gfedcba":
+        orders.run(id_, Order())
+    orders.answer("b", "approval")
+    orders.cancel("d")
+    orders.work()
+    orders.cancel("e")
+    orders.answer("f", "approval")
+
+    found = {each.id: each.status for each in orders.unfinished()}
+
+    assert list(found.items()) == list(
+        zip("acefg", ["waiting", "waiting", "undoing", "running", "waiting"], strict=True)
+    )
