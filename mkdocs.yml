@@ -68,7 +68,7 @@ plugins:
         # A page keeps its first place if a later pattern matches it too.
         Guides:
           - index.md: The problem that the library solves, and a quick start
-          - guides/service.md: A production service to copy
+          - guides/service.md: A complete service to copy, built on Saga
           - start/tutorial.md
           - start/*.md
           - guides/*.md

@@ -54,7 +54,7 @@ class FakeApi:
         return httpx.Response(409 if "error" in answer else 200, json=answer)
 
     def perform(self, name: str) -> dict[str, str]:
-        if name in self.declining:
+        if ("mail" if name in ("done", "undone") else name) in self.declining:
             return {"error": "card_declined"}
         if name in ("reserve", "translate", "screen", "review"):
             assert not self.is_cancelled()  # Only a "repeat" may come late.
@@ -94,7 +94,8 @@ def scenario(seen: list[FakeApi], verdict: str, j: Journal, work: Work) -> None:
     withdraw = partial(adverts.cancel, j, AD, "withdrawn")
     meanwhile: dict[str, object] = {"the advertiser withdraws": withdraw}
     only_if: dict[str, Callable[[], bool]] = {}
-    for name in [*STEPS, "review"]:  # one by one, so that a success can follow
+    # One by one, so that a success can follow a decline.
+    for name in [*STEPS, "screen", "review", "mail"]:
         meanwhile[f"{name} is declined"] = partial(fake.declining.add, name)
         only_if[f"{name} is declined"] = lambda: not fake.answers  # saves time
     if verdict == "slow":
@@ -114,7 +115,7 @@ def scenario(seen: list[FakeApi], verdict: str, j: Journal, work: Work) -> None:
         assert in_force | (fake.declining & {"translate"}) == set(STEPS)
     else:
         assert (advert.status, in_force) == ("undone", set())
-        causes = {"approval", *fake.declining} - {"translate"}
+        causes = {"approval", *fake.declining} - {"translate", "mail"}
         if verdict == "spam":
             causes.add("screen")
         assert advert.reason == "withdrawn" or advert.step in causes

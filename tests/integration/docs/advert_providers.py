@@ -1,4 +1,4 @@
-"""The five providers of the guide to a production service, in one HTTP server that keeps the truth."""
+"""The five providers of the guide to a service, in one HTTP server that keeps the truth."""
 
 import contextlib
 import json
@@ -37,7 +37,7 @@ class Plan:
 
     Attributes:
         actions: The expected actions in their order, without the question to the model and the mail.
-        ending: The expected reason for calling the advert off, or "published".
+        ending: "done", the reason for a cancellation, or the step that has failed.
         verdict: "approved" and "rejected" send the webhook before the response. "spam" is the model's answer, and
             "pending" leaves the advert in review.
         declines: The action that is declined.
@@ -192,11 +192,11 @@ def expected_body(action: str, number: int) -> dict[str, object]:
     if action == "translate":
         return {"slot": f"reserve-{number}", "text": "Piano"}
     if action == "charge":
-        return {"advert": f"advert-{number}", "cents": number}
-    return {"advert": f"advert-{number}"}
+        return {"advert": str(number), "cents": number}
+    return {"advert": str(number)}
 
 
 def number_in(name: str) -> int:
-    """Return the advert's number from a name such as `advert-7` or `charge-7`."""
+    """Return the advert's number from an ID such as `7` or `charge-7`."""
     _, _, number = name.rpartition("-")
     return int(number)

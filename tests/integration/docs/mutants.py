@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from tests.integration.docs.pages import ROOT, write_files
+from tests.integration.docs.pages import ROOT, write_earlier_files, write_files
 
 
 class Listing(NamedTuple):
@@ -28,9 +28,9 @@ LISTINGS = [
     Listing("docs/guides/testing.md", "booking.py", "test_booking.py", ["reserve", "charge", "release"]),
     Listing(
         "docs/guides/service.md",
-        "process.py",
+        "adverts.py",
         "test_adverts.py",
-        ["reserve", "translate", "screen", "review", "charge", "refund", "discard", "release"],
+        ["reserve", "translate", "screen", "review", "approval", "charge"],
     ),
 ]
 _ONE_SURPRISE = """
@@ -90,6 +90,7 @@ def main() -> None:
         if page not in (None, listing.page):
             continue
         with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):
+            write_earlier_files(ROOT / listing.page)
             write_files(ROOT / listing.page)
             if not passes(listing.test):
                 sys.exit(f"{listing.test} fails without a mutant")

@@ -37,11 +37,8 @@ PAGES = [
     ROOT / "tests" / "README.md",
     *sorted((ROOT / "docs").rglob("*.md")),
 ]
-EARLIER_PAGES = {
-    ROOT / "docs/guides/sagas.md": ROOT / "docs/guides/service.md",
-}
-"""Maps each page that continues another one to that earlier page."""
 EXAMPLES = {
+    ROOT / "docs/guides/service.md": ROOT / "docs/examples/adverts",
     ROOT / "docs/guides/sagas.md": ROOT / "docs/examples/payouts",
     ROOT / "docs/operate/shard.md": ROOT / "docs/examples/shards",
 }
@@ -134,12 +131,9 @@ def write_files(page: pathlib.Path) -> None:
 
 
 def write_earlier_files(page: pathlib.Path) -> None:
-    """Write the files of the pages or the example that `page` continues, if any."""
+    """Write the files of the example that `page` continues, if any."""
     if page in EXAMPLES:
         shutil.copytree(EXAMPLES[page], ".", dirs_exist_ok=True)
-    if page in EARLIER_PAGES:
-        write_earlier_files(EARLIER_PAGES[page])
-        write_files(EARLIER_PAGES[page])
 
 
 def _write_file(block: Block) -> None:

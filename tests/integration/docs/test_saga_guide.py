@@ -1,27 +1,21 @@
-"""Add the listings of the guide to sagas to the production service, in the way that the guide describes."""
+"""Run the process of the guide to sagas that branch, and break its rules."""
 
-import json
 from collections.abc import Iterator
-from contextlib import contextmanager
-from dataclasses import make_dataclass
 from datetime import timedelta
 from functools import partial
 from importlib import import_module
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
-import httpx
 import pytest
 
 import journal
 from journal import Journal
 from journal.testing import ManualClock, Work, explore
-from tests.integration.docs.advert_listings import AD, connect, steps_with, submit
 from tests.integration.docs.listings import listings
 from tests.integration.docs.pages import edit
 
-PARTNERS = ["east", "west"]
+ORDER = "order-1"
 
 
 @pytest.fixture(autouse=True)
@@ -30,198 +24,107 @@ def _files(tmp_path: Path) -> Iterator[None]:
         yield
 
 
-def record(j: Journal, *events: object) -> None:
-    for event in events:
-        j.execute(import_module("adverts").record, AD, event, key=type(event).__name__)
+class Bank:
+    """Performs the requests for one order, apart from those that it's `declining`."""
 
-
-def replace_the_refund(before: str) -> None:
-    """Yield `refund_or_credit` instead of the undo's refund, just before the given line."""
-    edit("process.py", '    if payment := done["charge"]:\n', '    payment = done["charge"]\n    if False:\n')
-    edit("process.py", before, f"    if payment:\n        yield refund_or_credit(p, ad, payment)\n{before}")
-    edit("process.py", "from providers", "from refunds import refund_or_credit\nfrom providers")
-
-
-def withdraw_with_a_closed_card(j: Journal, work: Work) -> None:
-    guide = import_module("test_adverts")
-    guide.BODIES["credit"] = {"id": "charge"}
-    guide.HAVE_KEYS.add("credit")
-    fake = guide.FakeApi(j, work, "quick")
-    fake.declining.add("refund")
-
-    def answer(request: httpx.Request) -> Any:
-        if request.url.path == "/charge" and not fake.is_called_off():
-            record(j, import_module("adverts").CalledOff("withdrawn"))
-        return fake(request)
-
-    submit(j)
-    meanwhile = {f"{name} is declined": partial(fake.declining.add, name) for name in [*guide.STEPS, "review"]}
-    assert not work(steps_with(j, answer), meanwhile=meanwhile)
-
-    assert j.load(AD).state.status == "undone"
-    assert ("credit" in fake.done) == ("charge" in fake.done)
-    assert ("release" in fake.done) == ("reserve" in fake.done), "the slot is still reserved"
-
-
-def test_declined_refund_is_credited() -> None:
-    replace_the_refund(before="    yield then(ad, Undone())\n")
-
-    explore(withdraw_with_a_closed_card, surprises=1, state=import_module("adverts").state)
-
-
-def test_declined_refund_leaves_the_slot_reserved_if_it_comes_first() -> None:
-    replace_the_refund(before='    if translation := done["translate"]:\n')
-
-    with pytest.raises(AssertionError, match="the slot is still reserved"):
-        explore(withdraw_with_a_closed_card, surprises=1, state=import_module("adverts").state)
-
-
-class Board:
-    """Copies adverts to the partners that don't decline."""
-
-    def __init__(self) -> None:
+    def __init__(self, j: Journal) -> None:
+        self.j = j
         self.declining: set[str] = set()
-        self.copies: dict[str, str] = {}  # by idempotency key
+        self.done: list[str] = []
 
-    def __call__(self, request: httpx.Request) -> httpx.Response:
-        if request.method == "GET":
-            partner = self.copies.get(request.url.path.removeprefix("/requests/"))
-            if partner is None:
-                return httpx.Response(404, json={"error": "no_such_request"})
-            return httpx.Response(200, json={"id": partner})
-        partner = json.loads(request.content)["to"]
-        if partner in self.declining:
-            return httpx.Response(409, json={"error": "no_free_slot"})
-        assert partner not in self.copies.values()
-        self.copies[request.headers["Idempotency-Key"]] = partner
-        return httpx.Response(200, json={"id": partner})
+    def deliver(self, reference: str) -> str:
+        action, _ = reference.split()
+        if action in self.declining:
+            raise import_module("orders").Declined
+        if action in ("charge", "invoice"):
+            assert self.j.load(ORDER).state != "cancelled", f"it's too late for the {action}"
+        self.done.append(action)
+        return reference
 
-
-def accept_copies() -> None:
-    edit("adverts.py", "Event = ", "from partners import Copied, CopyDue\n\nEvent = CopyDue | Copied | ")
-    case = '        case "undoing", Undone():\n'
-    edit("adverts.py", case, f'        case "published", CopyDue() | Copied():\n            return advert\n{case}')
+    def find(self, reference: str) -> str:
+        if reference.split(maxsplit=1)[0] not in self.done:
+            raise journal.NotPerformed("no such request")
+        return reference
 
 
-def copy_to_partners(j: Journal, work: Work) -> None:
-    adverts, partners = import_module("adverts"), import_module("partners")
-    board = Board()
-    meanwhile = {f"{partner} declines": partial(board.declining.add, partner) for partner in PARTNERS}
-    submit(j)
-    record(j, adverts.Prepared(), adverts.Approved(), adverts.Published())
-    j.execute(partners.copy_to, AD, PARTNERS, key="copy")
-
-    assert not work(partial(partners.copies, connect(board)), meanwhile=meanwhile)
-
-    dropped = set(PARTNERS) - set(board.copies.values()) - board.declining
-    assert not dropped, f"{dropped} was dropped"
+def place_order(j: Journal) -> Bank:
+    orders: Any = import_module("orders")
+    orders.bank = bank = Bank(j)
+    record(j, "placed")
+    return bank
 
 
-def test_each_partner_gets_one_copy_unless_it_declines() -> None:
-    accept_copies()
-
-    explore(copy_to_partners, state=import_module("adverts").state)
+def record(j: Journal, event: str) -> None:
+    j.execute(import_module("orders").record, ORDER, event, key=event)
 
 
-def test_loop_drops_the_partners_after_one_that_declines() -> None:
-    accept_copies()
-    edit("partners.py", "event.data, CopyDue):", f"event.data, Copied):\n      for partner in {PARTNERS}:")
-    edit("partners.py", "ad, partner = event.stream, event.data.partner", "ad = event.stream")
+def explore_order() -> set[str]:
+    """Return the different outcomes, each as the order's status and what the bank has done."""
+    orders = import_module("orders")
+    outcomes = set()
 
-    with pytest.raises(AssertionError, match=r"(?s)\{'west'\} was dropped.*\* east declines"):
-        explore(copy_to_partners, surprises=1, state=import_module("adverts").state)
+    def scenario(j: Journal, work: Work) -> None:
+        bank = place_order(j)
+        meanwhile = {"it's cancelled": partial(record, j, "cancelled"), "it's paid": partial(record, j, "paid")}
+        only_if = {"it's paid": lambda: "invoice" in bank.done}
+        for action in ("charge", "invoice"):
+            meanwhile[f"the {action} is declined"] = partial(bank.declining.add, action)
+            only_if[f"the {action} is declined"] = lambda: not bank.done
 
+        assert not work(partial(orders.steps, j), meanwhile=meanwhile, only_if=only_if)
+        outcomes.add(" ".join([f"{j.load(ORDER).state}:", *bank.done]))
 
-class PolledAgency:
-    """Runs the service with `poll_review`, for an advert that the agency reviews without sending a webhook."""
-
-    def __init__(self, j: Journal, clock: ManualClock) -> None:
-        edit("process.py", "from providers", "from polls import poll_review\nfrom providers")
-        approved = "        case Approved():\n"
-        edit("process.py", approved, f"            yield from poll_review(j, p, ad)\n{approved}")
-        self.j, self.clock = j, clock
-        self.fake = import_module("test_adverts").FakeApi(j, SimpleNamespace(clock=clock), "slow")
-        self.verdict = "pending"
-        self.polls = 0
-        submit(j)
-
-    def answer(self, request: httpx.Request) -> Any:
-        if request.url.path != "/reviews/review":
-            return self.fake(request)
-        self.polls += 1
-        return httpx.Response(200, json={"status": self.verdict})
-
-    def work_after(self, **duration: float) -> str | None:
-        """Handle all the events that are ready, and return the reason for stopping."""
-        self.clock.advance(timedelta(**duration))
-        while True:
-            head = self.j.head()
-            stop = self.j.recover("steps", intents=steps_with(self.j, self.answer)).stopped
-            if stop or self.j.head() == head:
-                return stop.reason if stop else None
+    explore(scenario, state=orders.state)
+    return outcomes
 
 
-@contextmanager
-def polled_agency() -> Iterator[PolledAgency]:
-    clock = ManualClock()
-    with journal.open(":memory:", state=import_module("adverts").state, clock=clock) as j:
-        yield PolledAgency(j, clock)
+def test_order_is_paid_or_undone() -> None:
+    paid = {"paid: charge", "paid: invoice"}
+
+    assert explore_order() == paid | {"cancelled:", "cancelled: charge refund", "cancelled: invoice void"}
 
 
-@pytest.mark.parametrize("verdict, ending", [("approved", "charge"), ("rejected", "discard release")])
-def test_poll_stores_only_the_final_verdict(verdict: str, ending: str) -> None:
-    with polled_agency() as agency:
-        assert agency.work_after(seconds=0) == "waiting"
-        head, polls = agency.j.head(), agency.polls
-        assert agency.work_after(seconds=60) == "waiting"
-        assert (agency.j.head(), agency.polls) == (head, polls + 1)
+def test_step_starts_after_the_cancellation_without_give_up_if() -> None:
+    edit("orders.py", 'give_up_if=lambda: j.load(order).state == "cancelled",', "")
 
-        agency.verdict = verdict
-
-        assert agency.work_after(seconds=60) is None
-        assert agency.fake.done == f"reserve translate review {ending}".split()
+    with pytest.raises(AssertionError, match="too late for the charge"):
+        explore_order()
 
 
-def test_deadline_ends_the_polls_and_undoes_the_advert() -> None:
-    with polled_agency() as agency:
-        assert agency.work_after(seconds=0) == "waiting"
+def cancel_behind_a_parked_charge() -> list[str]:
+    """Lose the charge's response, park its event and cancel the order. Return what the bank has done by then."""
+    orders, clock = import_module("orders"), ManualClock()
+    with journal.open(":memory:", state=orders.state, clock=clock) as j:
+        bank = place_order(j)
+        recover = partial(j.recover, "steps", intents=partial(orders.steps, j))
 
-        assert agency.work_after(days=2) is None
-        assert agency.fake.done == ["reserve", "translate", "review", "discard", "release"]
+        def time_out(reference: str) -> None:
+            Bank.deliver(bank, reference)
+            raise TimeoutError
 
-
-def test_undo_waits_behind_a_poll_that_does_not_check_the_deadline() -> None:
-    edit("polls.py", 'j.load(ad).state.status != "in review"', "False")
-    with polled_agency() as agency:
-        assert agency.work_after(seconds=0) == "waiting"
-
-        assert agency.work_after(days=2) == "waiting"
-        assert agency.j.load(AD).state.status == "undoing"
-        assert "release" not in agency.fake.done
-
-
-def test_unknown_verdict_is_a_failure_rather_than_a_wait() -> None:
-    with polled_agency() as agency:
-        agency.verdict = "lost"
-
-        with pytest.raises(ValueError, match="unknown status 'lost'"):
-            agency.work_after(seconds=0)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(bank, "deliver", time_out)
+            recover()
+        j.admin.park_event("steps", 1, force=True, actor="ann", reason="the bank is slow")
+        record(j, "cancelled")
+        clock.advance(timedelta(hours=1))
+        recover()
+        return bank.done
 
 
-def test_old_worker_skips_a_step_that_depends_on_a_field_but_its_undo_does_not_hang() -> None:
-    adverts, clock = import_module("adverts"), ManualClock()
-    with_field = make_dataclass("Submitted", [("text", str), ("cents", int), ("is_featured", bool, False)])
-    with journal.open("adverts.journal", create=True, events=with_field | adverts.Undone, clock=clock) as j:
-        j.append(AD, with_field("Piano", 900, is_featured=True), op_id="submit")
+def test_undo_waits_for_a_step_in_doubt() -> None:
+    with pytest.raises(journal.EffectUnresolvedError):
+        cancel_behind_a_parked_charge()
 
-    with journal.open("adverts.journal", state=adverts.state, clock=clock) as j:
-        fake = import_module("test_adverts").FakeApi(j, SimpleNamespace(clock=clock), "slow")
-        j.recover("steps", intents=steps_with(j, fake))
-        assert j.load(AD).state.status == "in review"
-        assert fake.done[:2] == ["reserve", "translate"]
 
-        record(j, adverts.CalledOff("withdrawn"))
-        import_module("process").STEPS.add("feature")  # The new release asks about the skipped step.
-        j.recover("steps", intents=steps_with(j, fake))
+def test_undo_that_catches_every_error_keeps_the_payment() -> None:
+    edit("orders.py", "except journal.EffectFailedError:", "except Exception:")
 
-        assert fake.done[-2:] == ["discard", "release"]
+    assert cancel_behind_a_parked_charge() == ["charge"]
+
+
+def test_result_of_a_step_without_a_record_stops_the_undo() -> None:
+    edit("orders.py", "if j.get_effect(key) is None:", "if False:")
+
+    with pytest.raises(AssertionError, match=r"it has no record.*an older release"):
+        explore_order()

@@ -1,4 +1,4 @@
-"""Run the web process and the worker of the production service through kills, an outage and a lossy restore."""
+"""Run the web process and the worker of the adverts service through kills, an outage and a lossy restore."""
 
 import contextlib
 import importlib
@@ -16,7 +16,7 @@ from typing import Any, Self
 import pytest
 
 import journal
-from tests.integration.docs.advert_providers import PROVIDERS, Plan, Providers
+from tests.integration.docs.advert_providers import Plan, Providers
 from tests.integration.docs.listings import extend, listings
 from tests.integration.docs.pages import ROOT, edit, read_blocks
 from tests.integration.docs.processes import python, serve
@@ -37,11 +37,11 @@ journal.Journal.close = announce_and_close
 STEPS = "reserve translate review charge"
 UNPAID = "reserve translate review discard release"
 
-publishes = partial(Plan, STEPS, "published")
-expires = partial(Plan, UNPAID, "expired", verdict="pending")
+publishes = partial(Plan, STEPS, "done")
+expires = partial(Plan, UNPAID, "approval", verdict="pending")
 is_rejected = partial(Plan, UNPAID, "rejected", verdict="rejected")
-is_spam = partial(Plan, "reserve translate discard release", "rejected", verdict="spam")
-card_is_declined = partial(Plan, UNPAID, "declined", declines="charge")
+is_spam = partial(Plan, "reserve translate discard release", "screen", verdict="spam")
+card_is_declined = partial(Plan, UNPAID, "charge", declines="charge")
 withdraws_during_charge = partial(Plan, f"{STEPS} refund discard release", "withdrawn", withdraws_during="charge")
 
 
@@ -70,7 +70,7 @@ class Service(contextlib.ExitStack):
 
     def start(self, location: str) -> Self:
         self._monkeypatch.setenv("DATABASE_URL", location)
-        state = importlib.import_module("adverts").state
+        state = importlib.import_module("adverts").adverts.reducer
         logger = cli.json_logger(Path("operator.log"))
         self.j = self.enter_context(journal.open(location, state=state, clock=clock, logger=logger))
         with Path("web.log").open("ab") as log:
@@ -85,16 +85,17 @@ class Service(contextlib.ExitStack):
             number = len(self.providers.plans) + 1
             self.providers.plans[number] = plan
             body = {"text": "Piano", "cents": number}
-            self._request(f"advert-{number}/submit", "PUT", f"/adverts/{number}", json=body)
+            self._request(f"advert/{number} started", "PUT", f"/adverts/{number}", json=body)
             numbers.append(number)
         return numbers
 
     def withdraw(self, number: int) -> None:
-        self._request(f"advert-{number}/withdraw", "DELETE", f"/adverts/{number}")
+        self._request(f"advert/{number} cancelled None", "DELETE", f"/adverts/{number}")
 
     def send_webhook(self, number: int, is_approved: bool) -> None:
-        params = {"ad": f"advert-{number}", "is_approved": is_approved}
-        self._request(f"advert-{number}/review", "POST", "/webhooks/reviews", params=params)
+        params = {"ad": number, "is_approved": is_approved}
+        decision = "answered approval" if is_approved else "cancelled None"
+        self._request(f"advert/{number} {decision}", "POST", "/webhooks/reviews", params=params)
 
     def set_hours_ago(self, hours: int) -> None:
         draft = Path("hours_ago.new")  # The service must never read a half-written file.
@@ -115,26 +116,22 @@ class Service(contextlib.ExitStack):
         for number in numbers:
             self.wait_until(partial(self._has_outcome, action, number))
 
-    def wait_for_consumers(self) -> None:
-        for name in ("steps", "mails"):
-            self.j.wait_for_cursor(name, self.j.head(), timeout=TIMEOUT_SECONDS)
+    def wait_for_consumer(self) -> None:
+        self.j.wait_for_cursor("advert", self.j.head(), timeout=TIMEOUT_SECONDS)
 
     def mail_key(self, number: int) -> journal.Key:
-        *_, last = self.j.read(f"advert-{number}")
-        return last.effect_key("mail")
+        is_done = self.providers.plans[number].ending == "done"
+        return f"advert/{number}", "step", "confirmation" if is_done else "apology"
 
     def phase(self, action: str, number: int) -> str | None:
-        key = self.mail_key(number) if action == "mail" else (f"advert-{number}", "step", action)
+        key = self.mail_key(number) if action == "mail" else (f"advert/{number}", "step", action)
         record = self.j.get_effect(key)
         return None if record is None else record.phase
 
     def ending(self, number: int) -> str:
-        """Return the reason why the advert was undone, or else its status."""
-        status = self.client.get(f"/adverts/{number}").json()["status"]
-        if status != "undone":
-            return str(status)
-        *_, called_off, _undone = self.j.read(f"advert-{number}")
-        return str(called_off.data.reason)
+        """Return the reason or the step for which the advert was undone, or else its status."""
+        advert = self.client.get(f"/adverts/{number}").json()
+        return str(advert["step"] or advert["reason"] if advert["status"] == "undone" else advert["status"])
 
     def _has_outcome(self, action: str, number: int) -> bool:
         return self.phase(action, number) in ("accepted", "uncertain")
@@ -161,11 +158,11 @@ def service(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Service
     monkeypatch.setenv("NO_PROXY", "127.0.0.1")
     with listings("guides/service.md", tmp_path):
         # The providers answer in order of arrival, so a lookup never overtakes the request that it asks about.
-        edit("database.py", "grace=60,", "grace=0.1, clock=clock,")
+        edit("database.py", "run_timeout=30", "run_timeout=30, grace=0.1, clock=clock")
         extend("database.py", CLOCK_IN_THE_PAST + ANNOUNCE_CLOSE)
         edit("adverts.py", "days=2", "hours=2")  # Skipping past the deadline mustn't let the providers' keys expire.
-        edit("worker.py", "concurrency=64", "concurrency=64, retry=Retry(initial=0.05, maximum=0.2)")
-        edit("worker.py", "import httpx\n", "import httpx\nfrom journal import Retry\n")
+        edit("worker.py", "consumer(j)", "consumer(j, retry=Retry(initial=0.05, maximum=0.2))")
+        edit("worker.py", "import sys\n", "import sys\nfrom journal import Retry\n")
         service = Service(monkeypatch)
         service.set_hours_ago(12)
         with service.providers, service.providers.running():
@@ -184,8 +181,8 @@ def test_adverts_are_published_or_undone_once_despite_kills_and_an_outage(
         serve_with_faults(service)
         serve_while_the_bank_is_down(service)
         serve_late_webhooks(service)
-        run_printed_command("journal status", url)
-        assert 'journal_cursor_lag_seconds{cursor="steps",' in service.client.get("/metrics").text
+        run_in_another_process(["status", url])
+        assert service.client.get("/adverts/999").status_code == 404
         assert service.client.delete("/adverts/1").status_code == 409
         assert service.client.put("/adverts/1", json={"text": "Harp", "cents": 1}).status_code == 409
 
@@ -195,7 +192,6 @@ def test_adverts_are_published_or_undone_once_despite_kills_and_an_outage(
 
         check_adverts(service)
         check_mails_are_sent_once_or_uncertain(service)
-        check_actors(service)
     assert len(service.providers.killed) == 4
     assert service.providers.found >= {"reserve", "release"}
     assert service.providers.repeated >= {"charge", "refund"}
@@ -236,9 +232,9 @@ def serve_with_faults(service: Service) -> None:
         publishes(faults={"reserve": "kill after", "translate": "lose request", "charge": "lose response"}),
         publishes(faults={"reserve": "lose request", "screen": "lose response", "charge": "kill after"}),
         publishes(faults={"translate": "lose response", "review": "lose response", "mail": "lose response"}),
-        untranslated("reserve review charge", "published"),
+        untranslated("reserve review charge", "done"),
         untranslated("reserve review charge refund release", "withdrawn", withdraws_during="charge"),
-        Plan("", "declined", declines="reserve", faults={"reserve": "lose response"}),
+        Plan("", "reserve", declines="reserve", faults={"reserve": "lose response"}),
         card_is_declined(faults={"charge": "lose response", "release": "lose response"}),
         Plan("", "withdrawn", withdraws_during="reserve", faults={"reserve": "lose request"}),
         Plan("reserve release", "withdrawn", withdraws_during="reserve", faults={"reserve": "lose response"}),
@@ -255,7 +251,7 @@ def serve_while_the_bank_is_down(service: Service) -> None:
     service.wait_until(lambda: len(service.providers.turned_away) >= 2)
 
     service.wait_for("mail", service.submit(is_rejected()))
-    assert "published" not in map(service.ending, unpaid)
+    assert "done" not in map(service.ending, unpaid)
 
     service.providers.down.clear()
     service.wait_for("mail", unpaid)
@@ -272,7 +268,7 @@ def serve_late_webhooks(service: Service) -> None:
     service.set_hours_ago(0)
     service.wait_for("mail", [overdue])
     service.send_webhook(overdue, True)
-    service.wait_for_consumers()
+    service.wait_for_consumer()
 
 
 def serve_until_disaster(service: Service, approved: int, withdrawn: int, overdue: int) -> None:
@@ -291,7 +287,7 @@ def serve_until_disaster(service: Service, approved: int, withdrawn: int, overdu
     service.wait_for("mail", [overdue])
 
     # Nothing else is running now. Otherwise, the kill could come between a commit and its line in the log.
-    service.wait_for_consumers()
+    service.wait_for_consumer()
     service.submit(publishes(faults={"charge": "kill after"}))
     assert service.worker.wait(TIMEOUT_SECONDS) == -signal.SIGKILL
 
@@ -313,7 +309,7 @@ def restore_and_finish(service: Service, location: str) -> None:
         run_in_another_process(release)
         service.submit(publishes(), withdraws_during_charge())
         service.wait_for("mail", list(service.providers.plans))
-        service.wait_for_consumers()
+        service.wait_for_consumer()
 
         check_mails_are_sent_once_or_uncertain(service)
         resolve_mails(service)
@@ -353,8 +349,8 @@ def resubmit(service: Service, losses: list[Any]) -> None:
         ad, op_id = loss["name"], loss["op_id"]
         if loss["kind"] == "timer event":
             service.j.admin.fire_timer(ad, op_id, actor="operator", reason="lost in the restore")
-        elif op_id in service.requests:
-            service.requests[op_id]()
+        elif (key := f"{ad} started" if op_id == "started" else op_id) in service.requests:
+            service.requests[key]()
         else:  # The consumer stores this event again.
             service.wait_until(partial(has_event, service.j, ad, op_id))
 
@@ -374,11 +370,11 @@ def resolve_mails(service: Service) -> None:
 def check_losses(report: Any) -> None:
     """Check that the backup lacks each kind of request and effect."""
     op_ids = [loss["op_id"] for loss in report["lost"]]
-    for part in ("/submit", "/withdraw", "/review", "Prepared@", "CalledOff@", "Published@", "Undone@"):
+    for part in ("started", "cancelled None", "answered approval", "waiting@", "ended@", "done@", "undone@"):
         assert any(part in op_id for op_id in op_ids), part
     assert any(loss["kind"] == "timer event" for loss in report["lost"])
     key_parts = {part for effect in report["not_redone"] for part in json.loads(effect["key"])}
-    assert key_parts >= set(PROVIDERS)
+    assert key_parts >= {*STEPS.split(), "screen", "undo", "confirmation", "apology"}
 
 
 def check_adverts(service: Service) -> None:
@@ -387,12 +383,6 @@ def check_adverts(service: Service) -> None:
         assert plan.done == plan.actions.split(), plan
         assert service.ending(number) == plan.ending, plan
         assert set(plan.faults) <= {"mail"}, "a planned fault hasn't happened"  # A kill can lose any mail.
-
-
-def check_actors(service: Service) -> None:
-    events = [event for number in service.providers.plans for event in service.j.read(f"advert-{number}")]
-    actors = {(getattr(event.data, "reason", type(event.data).__name__), event.actor) for event in events}
-    assert actors >= {("Submitted", "advertiser"), ("withdrawn", "advertiser"), ("Approved", "agency")}
 
 
 def check_mails_are_sent_once_or_uncertain(service: Service) -> None:
@@ -404,4 +394,4 @@ def check_mails_are_sent_once_or_uncertain(service: Service) -> None:
 
 
 def template_of(plan: Plan) -> str:
-    return "Published" if plan.ending == "published" else "Undone"
+    return "done" if plan.ending == "done" else "undone"

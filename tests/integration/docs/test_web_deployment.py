@@ -16,7 +16,7 @@ import pytest
 import journal
 from journal.testing import FakeProvider
 from tests.integration.docs.listings import die_after_first_delivery
-from tests.integration.docs.pages import ROOT, edit, read_blocks, run_commands, write_files
+from tests.integration.docs.pages import ROOT, read_blocks, run_commands, write_files
 from tests.integration.docs.processes import WAIT_SECONDS, serve
 from tests.support import cli
 from tests.support.cursors import delete_running_cursor
@@ -53,7 +53,7 @@ def wait_for_server_log(text: str, count: int) -> None:
 
 def is_paid(url: str) -> bool:
     try:
-        return httpx.put(url, timeout=WAIT_SECONDS).json() == "paid"
+        return httpx.put(url, timeout=WAIT_SECONDS).json()["status"] == "paid"
     except httpx.TransportError:
         return False  # The worker was killed before it answered.
 
@@ -64,7 +64,6 @@ def _files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     write_files(PAGE)
     Path("gunicorn.conf.py").unlink()  # It belongs to the Flask example.
-    edit("server.py", "timeout=5", "timeout=0.1")
     run_commands(CREATE)
 
 
@@ -83,33 +82,14 @@ def test_each_order_is_charged_once_through_a_kill_and_a_deployment() -> None:
         wait_for_server_log("startup complete", 5)
         wait_until(lambda: is_paid(f"{orders}/6"), is_expensive=True)
 
-        assert FakeProvider("bank.db").deliveries() == {"order-5": 1, "order-6": 1}
+        assert FakeProvider("bank.db").deliveries() == {"5": 1, "6": 1}
         assert cli.run("status", JOURNAL).exit_code == 0
-
-
-def test_server_starts_and_reports_an_event_that_intents_rejects() -> None:
-    edit("payments.py", "    charge = ", "    assert event.stream != 'order-5', 'too expensive'\n    charge = ")
-    with journal.open(JOURNAL) as j:
-        bad_position = j.append("order-5", "placed", op_id="placed").position
-    Path("shop.log").touch()
-
-    with serve("server:api") as (server, client):
-        wait_until(lambda: "consumer_failed" in read("shop.log") or server.poll())
-        assert server.poll() is None
-        assert client.put("/orders/6").is_success
-        wait_until(lambda: "too expensive" in cli.run("status", JOURNAL).stdout, is_expensive=True)
-
-        parked = cli.run("park", JOURNAL, "payments", bad_position, "--reason", "invalid")
-        assert parked.exit_code == 0, parked.stderr
-        wait_until(lambda: client.put("/orders/6").json() == "paid", is_expensive=True)
-
-    assert FakeProvider("bank.db").deliveries() == {"order-6": 1}
 
 
 def test_server_ends_if_its_consumer_raises() -> None:
     with journal.open(JOURNAL) as j, serve("server:api") as (server, client):
         client.put("/orders/5")
-        delete_running_cursor(j, "payments")
+        delete_running_cursor(j, "order")
         assert server.wait(WAIT_SECONDS) == -signal.SIGTERM
 
     assert "consumer_ended" in read("shop.log")

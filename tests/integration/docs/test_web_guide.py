@@ -4,6 +4,7 @@ import contextlib
 import socket
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from importlib import import_module
 from pathlib import Path
 from unittest.mock import Mock
@@ -11,6 +12,7 @@ from unittest.mock import Mock
 import httpx
 import pytest
 from fastapi.testclient import TestClient
+from flask.testing import FlaskClient
 
 import journal
 from journal.testing import FakeProvider
@@ -27,62 +29,68 @@ JOURNAL = "disk1/shop.journal"
 @pytest.fixture(autouse=True)
 def _files(tmp_path: Path) -> Iterator[None]:
     with listings("integrations/web.md", tmp_path):
-        edit("startup.py", "logging.basicConfig", "# logging.basicConfig")  # It would configure pytest's own process.
-        edit("server.py", "timeout=5", "timeout=0.1")
+        edit("server.py", "logging.basicConfig", "# logging.basicConfig")  # It would configure pytest's own process.
         Path("disk1").mkdir()
         journal.open(JOURNAL, create=True).close()
         yield
 
 
-def final_answer(client: TestClient, path: str) -> object:
-    wait_until(lambda: client.put(path).json() != "pending")
-    return client.put(path).json()
-
-
-def test_slow_charge_is_pending_and_does_not_delay_another_order() -> None:
+def test_slow_charge_does_not_delay_another_order() -> None:
     bank = import_module("payments").bank
     deliver = bank.deliver
-    answered = threading.Event()
+    has_begun, answered = threading.Event(), threading.Event()
 
     def deliver_slowly(order: str) -> object:
-        if order == "order-7":
+        if order == "7":
+            has_begun.set()
             answered.wait()
         return deliver(order)
 
     bank.deliver = deliver_slowly
-    with TestClient(import_module("server").api) as client:
+    with TestClient(import_module("server").api) as client, ThreadPoolExecutor() as pool:
+        slow = pool.submit(client.put, "/orders/7")
         try:
-            assert client.put("/orders/7").status_code == 202
-            assert final_answer(client, "/orders/8") == "paid"
+            assert has_begun.wait(WAIT_SECONDS)
+            assert client.put("/orders/8").json()["status"] == "paid"
         finally:
             answered.set()
-        assert final_answer(client, "/orders/7") == "paid"
+        assert slow.result().json()["status"] == "paid"
 
-    assert bank.deliveries() == {"order-7": 1, "order-8": 1}
+    assert bank.deliveries() == {"7": 1, "8": 1}
 
 
-def test_declined_charge_is_reported_and_final() -> None:
+@pytest.fixture
+def flask_client() -> Iterator[FlaskClient]:
+    orders, app = import_module("payments").orders, import_module("web").app
+    with journal.open(JOURNAL, state=orders.reducer, grace=0) as j, orders.consumer(j):
+        app.extensions["journal"] = j
+        yield app.test_client()
+
+
+def test_customer_gets_the_receipt_although_the_mailer_is_down(flask_client: FlaskClient) -> None:
+    payments = import_module("payments")
+    payments.mailer.deliver = Mock(side_effect=journal.NotPerformed)
+
+    response = flask_client.put("/orders/7")
+
+    assert (response.status_code, response.json) == (200, {"status": "paid", "receipt": payments.bank.find("7")})
+
+
+def test_declined_charge_is_reported(flask_client: FlaskClient) -> None:
     payments = import_module("payments")
     payments.bank.deliver = Mock(side_effect=payments.Declined)
 
-    with TestClient(import_module("server").api) as client:
-        assert final_answer(client, "/orders/7") == "declined"
-
-    with journal.open(JOURNAL) as j:
-        assert [charge.reason for charge in j.effects()] == ["handled"]
+    assert flask_client.put("/orders/7").status_code == 402
 
 
-def test_parked_charge_is_not_reported_as_paid() -> None:
-    payments = import_module("payments")
-    payments.bank.fail_next(journal.NotPerformed)
-    with journal.open(JOURNAL) as j:
-        event = j.append("order-7", "placed", op_id="placed")
-        j.recover("payments", intents=payments.payments)
-        j.admin.park_event("payments", event.position, actor="ann", reason="the bank is down")
-        assert not j.recover("payments", intents=payments.payments).stopped
+def test_order_is_pending_until_the_bank_is_back(flask_client: FlaskClient) -> None:
+    bank = import_module("payments").bank
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(bank, "deliver", Mock(side_effect=journal.NotPerformed))
+        assert flask_client.put("/orders/7").status_code == 202
 
-    with TestClient(import_module("server").api) as client:
-        assert client.put("/orders/7").json() == "pending"
+    wait_until(lambda: flask_client.put("/orders/7").status_code == 200, is_expensive=True)
+    assert bank.deliveries() == {"7": 1}
 
 
 @contextlib.contextmanager
@@ -103,11 +111,13 @@ def gunicorn() -> Iterator[httpx.Client]:
 
 @needs_signals
 def test_worker_finishes_its_running_effect_on_sigterm() -> None:
+    orders = import_module("payments").orders
     terminate_during_delivery("payments.py", "bank")
 
-    with journal.open(JOURNAL) as j, gunicorn() as client:
-        assert client.put("/orders/7").status_code == 202
-        [charge] = wait_until(lambda: list(j.effects(phase="accepted")), is_expensive=True)
+    with journal.open(JOURNAL, state=orders.reducer) as j, gunicorn() as client:
+        client.get("/")  # Wait for the worker, which only handles SIGTERM once it has started.
+        orders.start(j, "7", 900)
+        charge, *_ = wait_until(lambda: list(j.effects(phase="accepted")), is_expensive=True)
 
     assert (charge.attempts, charge.via) == (1, "run")
 
@@ -118,8 +128,8 @@ def test_worker_whose_consumer_has_ended_is_replaced() -> None:
 
     with journal.open(JOURNAL) as j, gunicorn() as client:
         only_worker = client.get("/pid").text
-        delete_running_cursor(j, "payments")
+        delete_running_cursor(j, "order")
         wait_until(lambda: client.get("/pid").text != only_worker, is_expensive=True)
         client.put("/orders/7")
 
-        assert wait_until(FakeProvider("bank.db").deliveries, is_expensive=True) == {"order-7": 1}
+        assert wait_until(FakeProvider("bank.db").deliveries, is_expensive=True) == {"7": 1}

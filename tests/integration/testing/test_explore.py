@@ -1,4 +1,4 @@
-"""`explore`. The tests of the production service also break that guide's rules, and check that it notices."""
+"""`explore`. The tests of the guide to sagas also break that guide's rules, and check that it notices."""
 
 import asyncio
 import gc

@@ -51,7 +51,7 @@ def write_package(page: Path, package: Path) -> None:
     with contextlib.chdir(package):
         write_earlier_files(page)
         write_files(page)
-    blocks = [block for block in read_blocks(page) if not block.no_run.startswith("quoted from ")]
+    blocks = [block for block in read_blocks(page) if not block.no_run.startswith(("quoted from ", "a fragment"))]
     untitled = [block.text for block in blocks if block.language == "python" and not block.title]
     (package / "__main__.py").write_text("\n".join(untitled), encoding="utf-8")
     make_package(package)
