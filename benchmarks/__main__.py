@@ -27,6 +27,7 @@ PARTS = {
     "latency.polls": "latency.polls",
     "throughput.events": "throughput.events.part",
     "throughput.rows": "throughput.rows.part",
+    "throughput.sagas": "throughput.sagas.part",
     "throughput.flush": "throughput.flush",
     "throughput.order": "throughput.order",
     "throughput.limit": "throughput.limit",

@@ -284,6 +284,18 @@ def test_rows_part_compares_with_dbos_and_reports_each_target(tmp_path: Path) ->
     assert compared_rows(output, "Milliseconds", "At most ") == {"5 and 50 rows", "Nights 2 and 4"}
 
 
+@pytest.mark.slow(nightly=True)
+def test_sagas_part_compares_with_dbos_and_times_the_search_for_unfinished_sagas(tmp_path: Path) -> None:
+    arguments = ["throughput.sagas", "--quick", "--disk", str(tmp_path)]
+
+    output = subprocess.check_output([sys.executable, "-m", "benchmarks", *arguments], cwd=ROOT, text=True)
+
+    for peer in ("| dbos  ", "| dbos with WAL "):
+        assert compared_rows(output, "Sagas per second", peer) == {"In the caller", "A burst"}
+    assert output.count("At least 2: ") == 4
+    assert compared_rows(output, "Milliseconds for `unfinished`") == {"0", "5", "50"}
+
+
 @pytest.mark.slow
 def test_wide_part_reports_each_interface_and_model(tmp_path: Path) -> None:
     arguments = ["scale.wide", "--quick", "--only", "LMDB", "--disk", str(tmp_path)]

@@ -3,23 +3,18 @@
 The workflows run in the caller, because a queue would add commits and polling, and SQLite only has one writer.
 """
 
-import sqlite3
 import time
-from contextlib import closing
 from pathlib import Path
 
 from dbos import DBOS, SetWorkflowID
 
+from benchmarks.support.peer_dbos import configure_on_sqlite
 from benchmarks.throughput.rows.job import DeferredError, Job, Row
 
 
 def run_night(directory: Path, job: Job, *, has_wal: bool) -> float:
     """Launch DBOS, and return the seconds from starting the first row to knowing what is left."""
-    path = directory / "dbos.db"
-    if has_wal:  # DBOS keeps SQLite's slower rollback journal, unless the file is already in this mode.
-        with closing(sqlite3.connect(path)) as database:
-            database.execute("PRAGMA journal_mode=WAL")
-    DBOS(config={"name": "benchmark", "system_database_url": f"sqlite:///{path}", "log_level": "ERROR"})
+    configure_on_sqlite(directory, has_wal=has_wal)
 
     @DBOS.step()
     def pay(row_id: str, row: Row) -> str:

@@ -1,0 +1,1 @@
+"""Sagas of three instant steps, and the search for those that are unfinished."""

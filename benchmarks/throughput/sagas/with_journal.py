@@ -1,0 +1,88 @@
+"""Each order as a `Saga`, whose steps all have an undo."""
+
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from itertools import islice
+from pathlib import Path
+
+import journal
+from benchmarks.support import measure
+from benchmarks.throughput.sagas.job import STEPS, Job, Order
+from journal import Journal, Saga, SagaState, Step, Undo
+
+POLL_SECONDS = 0.002
+TIMEOUT_SECONDS = 120
+COPIES_PER_COMMIT = 1_000
+
+
+def new_saga(job: Job) -> Saga[Order]:
+    """Return the saga whose steps call a job's provider."""
+
+    def perform(step: str, saga: SagaState[Order], _result: object = None) -> str:
+        return job.perform(step, saga.id, saga.input)
+
+    steps = [Step(name, partial(perform, name), undo=Undo(partial(perform, f"undo {name}"))) for name in STEPS]
+    return Saga("order", Order, steps)
+
+
+def run_sagas(directory: Path, job: Job, *, is_burst: bool) -> float:
+    """Open the journal, and return the seconds from starting the first saga until all are recorded as done."""
+    saga = new_saga(job)
+    run = _through_consumer if is_burst else _in_caller
+    with (
+        measure.info_lines(directory / "sagas.log"),
+        journal.open(directory / "sagas.journal", create=True, state=saga.reducer) as j,
+    ):
+        return run(j, saga, job)
+
+
+def _in_caller(j: Journal, saga: Saga[Order], job: Job) -> float:
+    start = time.perf_counter()
+    for order_id, order in job.orders.items():
+        if (state := saga.run(j, order_id, order)).status != "done":
+            raise RuntimeError(f"a saga didn't finish: {state}")
+    return time.perf_counter() - start
+
+
+def _through_consumer(j: Journal, saga: Saga[Order], job: Job) -> float:
+    with saga.consumer(j):
+        start = time.perf_counter()
+        for order_id, order in job.orders.items():
+            saga.start(j, order_id, order)
+        job.is_delivered.wait(TIMEOUT_SECONDS)
+        while saga.unfinished(j):
+            if time.perf_counter() > start + TIMEOUT_SECONDS:
+                raise RuntimeError("the consumer didn't finish the sagas")
+            time.sleep(POLL_SECONDS)
+        return time.perf_counter() - start
+
+
+@contextmanager
+def with_history(path: Path, *, finished: int, unfinished: int) -> Iterator[partial[float]]:
+    """Fill a journal with sagas, and provide a function that returns the seconds for `Saga.unfinished`.
+
+    Only one of the finished sagas really runs. The others are copies of its events, without records of their effects.
+    """
+    job = Job(unfinished)
+    saga = new_saga(job)
+    with journal.open(path, create=True, state=saga.reducer) as j:
+        if finished:
+            saga.run(j, "finished-0", {"account": 0, "cents": 100})
+            events = list(j.read(saga.reducer.stream("finished-0")))
+            streams = (saga.reducer.stream(f"finished-{number}") for number in range(1, finished))
+            while batch := list(islice(streams, COPIES_PER_COMMIT)):
+                j.append_across((stream, event.op_id, event.data) for stream in batch for event in events)
+        for order_id, order in job.orders.items():
+            saga.start(j, order_id, order)
+        yield partial(_time_search, j, saga, job)
+
+
+def _time_search(j: Journal, saga: Saga[Order], job: Job) -> float:
+    start = time.perf_counter()
+    found = saga.unfinished(j)
+    seconds = time.perf_counter() - start
+    if [state.id for state in found] != sorted(job.orders):
+        raise RuntimeError("the list of unfinished sagas is wrong")
+    return seconds
