@@ -15,6 +15,8 @@ from tests.faults.chaos.forgetting import campaign as forgetting
 from tests.faults.chaos.forgetting.bugs import BUGS as FORGETTING_BUGS
 from tests.faults.chaos.mirror import campaign as mirror
 from tests.faults.chaos.mirror.service import SERVICES
+from tests.faults.chaos.sagas import campaign as sagas
+from tests.faults.chaos.sagas.bugs import BUGS as SAGA_BUGS
 from tests.faults.chaos.shop import campaign as shop
 from tests.faults.chaos.soak import campaign as soak
 from tests.faults.chaos.supervisor import Summary, Supervisor
@@ -50,6 +52,11 @@ def build_parser() -> argparse.ArgumentParser:
     command.add_argument("--seconds", type=float, default=600)
     command.add_argument("--load", type=float, default=shop.LOAD, help="actions of the client per second")
     command.add_argument("--asynchronous-failover", action="store_true", help="let each failover lose commits")
+
+    command = workload("sagas", sagas.run, "lmdb", "postgres")
+    command.add_argument("--sagas", type=int, default=300)
+    command.add_argument("--kills", type=int, default=200)
+    command.add_argument("--bug", choices=list(SAGA_BUGS), help=BUG_HELP)
 
     command = workload("webhooks", webhooks.run, "lmdb", "postgres")
     command.add_argument("--kills", type=int, default=40)

@@ -10,7 +10,7 @@ from tests.faults.chaos.crash_points import CrashPoints
 from tests.faults.chaos.provider import ProviderClient
 from tests.support.counters import Counters
 
-News = Literal["failover started", "failover ended", "campaign ended"]
+News = Literal["failover started", "failover ended", "release deployed", "campaign ended"]
 
 
 @dataclass(frozen=True)

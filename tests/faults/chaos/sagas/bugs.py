@@ -1,0 +1,32 @@
+"""Ways to break sagas in a process. The campaign must notice each one."""
+
+from unittest import mock
+
+from journal import Intent, SagaEvent
+from journal.sagas import definition, turns
+
+
+def repeat_without_lookup() -> None:
+    def new_intent(*arguments: object, **options: object) -> Intent:
+        return Intent(*arguments, **options | {"reconcile": None, "idempotent": "forever"})
+
+    mock.patch.object(definition, "Intent", new_intent).start()
+
+
+def drop_an_undo() -> None:
+    run_undos = turns._Turn.run_undos
+
+    def run_other_undos(turn: turns._Turn) -> turns.Items:
+        return (item for item in run_undos(turn) if not isinstance(item, Intent) or item.key[-1] != "reserve")
+
+    mock.patch.object(turns._Turn, "run_undos", run_other_undos).start()
+
+
+def ship_without_committing() -> None:
+    def new_event(kind: str, step: str | None = None, value: object = None) -> SagaEvent:
+        return SagaEvent(kind, None if kind == "committed" else step, value)
+
+    mock.patch.object(turns, "SagaEvent", new_event).start()
+
+
+BUGS = {"no-lookup": repeat_without_lookup, "dropped-undo": drop_an_undo, "no-commitment": ship_without_committing}
