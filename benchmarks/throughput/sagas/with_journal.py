@@ -61,22 +61,26 @@ def _through_consumer(j: Journal, saga: Saga[Order], job: Job) -> float:
 
 @contextmanager
 def with_history(path: Path, *, finished: int, unfinished: int) -> Iterator[partial[float]]:
-    """Fill a journal with sagas, and provide a function that returns the seconds for `Saga.unfinished`.
-
-    Only one of the finished sagas really runs. The others are copies of its events, without records of their effects.
-    """
+    """Fill a journal with sagas, and provide a function that returns the seconds for `Saga.unfinished`."""
     job = Job(unfinished)
     saga = new_saga(job)
+    if finished:
+        _add_finished(path, saga, finished)
     with journal.open(path, create=True, state=saga.reducer) as j:
-        if finished:
-            saga.run(j, "finished-0", {"account": 0, "cents": 100})
-            events = list(j.read(saga.reducer.stream("finished-0")))
-            streams = (saga.reducer.stream(f"finished-{number}") for number in range(1, finished))
-            while batch := list(islice(streams, COPIES_PER_COMMIT)):
-                j.append_across((stream, event.op_id, event.data) for stream in batch for event in events)
         for order_id, order in job.orders.items():
             saga.start(j, order_id, order)
         yield partial(_time_search, j, saga, job)
+
+
+def _add_finished(path: Path, saga: Saga[Order], count: int) -> None:
+    """Run one saga, and copy its events for the others. It's much faster to leave out their effects and the reducer."""
+    with journal.open(path, create=True, state=saga.reducer) as j:
+        saga.run(j, "finished-0", {"account": 0, "cents": 100})
+        first, last = j.read(saga.reducer.stream("finished-0"))
+    streams = (saga.reducer.stream(f"finished-{number}") for number in range(1, count))
+    with journal.open(path, events=type(first.data) | type(last.data)) as j:
+        while batch := list(islice(streams, COPIES_PER_COMMIT)):
+            j.append_across((stream, event.op_id, event.data) for stream in batch for event in (first, last))
 
 
 def _time_search(j: Journal, saga: Saga[Order], job: Job) -> float:
