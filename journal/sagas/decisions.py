@@ -93,6 +93,10 @@ class Decisions(Generic[T]):
         """The role of each planned step, in order, without the notifications."""
         return {name: role for name, role in self.plan if role not in ENDINGS}
 
+    def has_failed(self, name: str) -> bool:
+        """Return whether a step was skipped, or has caused the cancellation."""
+        return name in self.skipped or (self.is_cancelled and self.step == name)
+
     def ending(self, kind: str) -> SagaEvent:
         """Return the last event of a saga that is "done" or "undone"."""
         return SagaEvent(kind, next((name for name, role in self.plan if role == kind), None))

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from copy import deepcopy
+from dataclasses import replace
 from typing import Any
 
 from journal.errors import EffectFailedError, EffectPrunedError, EffectUnresolvedError, RetryAfter
@@ -80,7 +81,7 @@ class _SagaTurn:
         last_undoable = roles.index("impossible") if "impossible" in roles else len(roles)
         for index in range(self._names.index(after) + 1 if after else 0, len(roles)):
             step = self._steps[self._names[index]]
-            may_fail = index <= last_undoable or step.optional or step.name in self._state.skipped
+            may_fail = index <= last_undoable or step.optional
             if isinstance(step, Wait):
                 has_deadline = may_fail and step.timeout is not None
                 deadline: Any = (step.timeout, _failure(step, decisions.TIMED_OUT)) if has_deadline else None
@@ -93,6 +94,8 @@ class _SagaTurn:
 
     def _step_intent(self, step: Step[Any], *, may_fail: bool) -> Intent:
         saga = self._state_at(step.name, "running")
+        if self._state.has_failed(step.name):  # Its record needs a handler, whatever a release has changed since.
+            step, may_fail = replace(step, on_uncertain="stop"), True
         if not may_fail:
             return self._saga.step_intent(self._stream, step, saga, may_fail=False)
         # An operator could resend a step that was passed in doubt, and its decline must not undo the saga then.

@@ -119,6 +119,16 @@ def test_stored_decline_stays_valid_if_the_step_becomes_optional(shop):
     assert (orders.work(), orders.where, shop.done) == ([], ("undone", "insure"), ["charge", "uncharge"])
 
 
+@pytest.mark.parametrize("optional, status", [(False, "undone"), (True, "done")])
+def test_stored_decline_stays_valid_if_the_step_may_now_be_passed_in_doubt(shop, optional, status):
+    shop.before["mail"] = Declined()
+    shop.release("charge", shop.step("mail", undo=None, optional=optional)).run("1", Order())
+
+    orders = shop.release("charge", shop.step("mail", undo=None, on_uncertain="continue"))
+
+    assert (orders.work(), orders.get("1").status) == ([], status)
+
+
 def test_release_cannot_move_the_point_of_no_return(shop):
     interrupt_at_ship(shop, shop.step("charge", undo="impossible"), "ship")
     orders = shop.release("charge", "ship")
