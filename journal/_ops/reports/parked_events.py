@@ -76,8 +76,8 @@ def _for_all(name: str, parked: tuple[CursorAction, ...], *, may_dismiss: bool) 
     """Offer to finish all the repairs that wait for an operator at once, if there are several."""
     count = sum(1 for last in parked if needs_operator(last) or last.waits_for)
     if count > 1 and any(map(needs_operator, parked)):
-        verb = "retry or dismiss" if may_dismiss else "retry"
-        purpose = f"To {verb} the {count:,} that were resolved, or whose retry has failed or is blocked"
-        yield Remedy("retry_all", purpose, {"name": name}, "fixed")
+        events = f"the {count:,} that were resolved, or whose retry has failed or is blocked"
+        yield Remedy("retry_all", f"To retry {events}", {"name": name}, "fixed")
         if may_dismiss:
+            purpose = f"To dismiss {events}, which drops their remaining effects, including any undo"
             yield Remedy("dismiss_all", purpose, {"name": name}, "no longer needed")

@@ -6,7 +6,10 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from journal._base.codec.keys import decode_key
+from journal._base.format.records import FAILED
 from journal._base.storage import Reader
 from journal._engine.consumers.repairs import cursor_actions
 from journal._engine.consumers.repairs.resolutions import needs_resolution
@@ -29,6 +32,8 @@ _FIXABLE_REASONS: Final = ("failed", "error", "conflict", "changed", "dismissed"
 """The stops that end once their cause is fixed."""
 CHECKED: Final = "checked the provider"
 """The suggested reason for a resolution."""
+WITH_RESULT: Final = "Give the real result if a later effect or an undo needs it"
+"""Goes with an offer to accept an effect, whose command has the result `null`."""
 
 
 def for_failure(
@@ -69,7 +74,7 @@ def _for_effect(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:
         case "uncertain":
             yield Remedy("resolve", "To record the outcome", {"key": problem.key}, CHECKED)
         case "proof-rejected":
-            purpose = "To record that it happened"
+            purpose = f"{WITH_RESULT}. To record that it happened"
             yield Remedy("resolve", purpose, {"key": problem.key}, "result cannot be stored", "accepted")
         case "orphaned" if ledger.is_open(state) or ledger.awaits_resolution(state.record):
             yield to_show(problem.key)
@@ -152,11 +157,24 @@ def _to_pass(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:
     # The next retry may well succeed, whereas a parked event waits for an operator, and so does a saga's undo.
     is_being_retried = problem.reason in RETRIED_REASONS and not problem.needs_operator and facts.pause is None
     if not is_being_retried:
+        if problem.reason == "failed":
+            yield from _to_do_by_hand(failed.state, "The event's remaining effects then run without waiting for you")
         yield from to_park(facts, problem, failed.state)
     # A dismissal would even drop that undo. Someone who asks about one stream may know that its customer has left.
     if failed.row and failed.row.behind and (facts.selection.stream or not is_being_retried):
         purpose = "To preview dismissing all of this stream's waiting events, including any undo"
         yield Remedy("dismiss_stream", purpose, {"name": facts.name, "stream": problem.stream, "dry_run": True})
+
+
+def _to_do_by_hand(state: ledger.State | None, sequel: str) -> Iterator[Remedy]:
+    """Offer to take over an effect that certainly hasn't happened. Unlike a dismissal, that keeps the later effects."""
+    if state is None or state.record.phase is not FAILED:
+        return
+    if ledger.is_permanent(state.record) or ledger.may_have_happened(state.record):
+        return
+    # If the operator acted first, a retry could succeed before the resolution, and the effect would happen twice.
+    purpose = f"To do the effect by hand, record it as done first, so that no retry repeats it. {sequel}. {WITH_RESULT}"
+    yield replace(to_resolve(state, "accepted", purpose), reason="done by hand")
 
 
 def to_park(facts: CursorFacts, problem: Problem, state: ledger.State | None = None) -> Iterator[Remedy]:
@@ -178,7 +196,7 @@ def to_park(facts: CursorFacts, problem: Problem, state: ledger.State | None = N
 
     if position not in facts.parked and _is_accepted(check):
         later = "resolve the effect" if force else "run its remaining effects"
-        purpose = f"To park this event now and {later} later (if it's a step of a saga, its undo may wait for it)"
+        purpose = f"To park this event now and {later} later (an undo may have to wait until then)"
         if problem.provider and problem.reason in RETRIED_REASONS:
             warning = (
                 f"If provider {problem.provider!r} has an outage, parking won't help: its next event will fail too."
@@ -194,13 +212,15 @@ def for_parked(
     """Yield the remedies for a parked event."""
     last = facts.parked[listed.position or 0]
     event = {"name": facts.name, "position": last.position}
-    record = ledger.record_of(ledger.read_effect(facts.store, last.key)) if last.key else None
+    state = ledger.read_effect(facts.store, last.key) if last.key else None
+    record = ledger.record_of(state)
     in_doubt = record if record and last.action == "failed" and needs_resolution(record) else None
     if not _is_accepted(partial(checks.check_retry, facts.store, facts.name, facts.row, last)):
         if record is not None:
             yield Remedy("describe_effect", "A retry wouldn't send its effect. To see what would", {"key": record.key})
     elif not listed.waits_for and not (in_doubt and in_doubt.phase == "uncertain"):
         yield Remedy("retry_consumer", "To retry it", event, "fixed")
+        yield from _to_do_by_hand(state, "Then retry the event to run its remaining effects")
     if in_doubt:
         purpose = (
             "Its effect may have happened. Check with the provider before you dismiss the event. "
@@ -209,7 +229,8 @@ def for_parked(
         effect = {"key": in_doubt.key, "expected_position": in_doubt.position}
         yield Remedy("resolve", purpose, effect, CHECKED, "uncertain")
     if may_dismiss and _is_accepted(partial(checks.check_dismissal, facts.store, last)):
-        purpose = "To dismiss it, which unblocks the retries behind it" if blocks_retries else "To dismiss it"
+        unblocks = "unblocks the retries behind it but " if blocks_retries else ""
+        purpose = f"To dismiss it, which {unblocks}drops its remaining effects, including any undo"
         yield Remedy("dismiss_event", purpose, event, "no longer needed")
 
 

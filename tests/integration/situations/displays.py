@@ -133,6 +133,12 @@ def _paste(service: Service, command: str) -> None:
     assert result.exit_code == 0 or has_findings, f"{command}\n{result.output}"
 
 
+def command_line_offer(service: Service, remedy: Remedy) -> Offer:
+    """Return the command that `status` prints for a remedy."""
+    command = _command_for(service, remedy)
+    return Offer(command, partial(_paste, service, command))
+
+
 def read_command_line(service: Service, stream: str | None) -> Shown:
     arguments = ["status", str(service.location), *([f"--stream={stream}"] if stream else [])]
     result, as_json = _invoke(service, *arguments), _invoke(service, *arguments, "--json")

@@ -10,7 +10,7 @@ from journal._engine.effects import ledger
 from journal._ops.reports import details, labels
 from journal._ops.reports.effect_states import ADVICE, CONTINUED_ADVICE, state_of
 from journal._ops.reports.journal_problems.survey import Survey, omitted, unlisted
-from journal._ops.reports.remedies import CHECKED, for_attempt, to_retire, to_show
+from journal._ops.reports.remedies import CHECKED, WITH_RESULT, for_attempt, to_retire, to_show
 from journal.values.admin import Duplicate, EffectDetail, RunningEffect
 from journal.values.problems import Problem, Remedy
 
@@ -23,7 +23,7 @@ _RESOLUTIONS_OF_GROUPS: Final[dict[str | None, tuple[Any, str, str]]] = {
     "proof-rejected": (
         "accepted",
         "result cannot be stored",
-        "To record that they happened",
+        f"{WITH_RESULT}. To record that they happened",
     ),
     "found-after-restore": ("as-found", "checked the results", "Once you have checked them, accept the found results"),
     "result-lost": (

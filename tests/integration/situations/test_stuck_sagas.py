@@ -1,0 +1,149 @@
+"""An operator who takes any offer of `status` for a stuck saga never drops an undo without being told."""
+
+import contextlib
+import itertools
+from dataclasses import dataclass, field
+from datetime import timedelta
+
+import pytest
+
+import journal
+from journal import Retry
+from journal.testing import ManualClock
+from tests.integration.situations.displays import command_line_offer, list_problems
+from tests.integration.situations.orders import DONE, ORDER, STREAM, UNDONE, Provider
+from tests.support import cli  # noqa: F401 - makes each command faster
+from tests.support.threads import wait_until
+
+NEVER_CHARGED = ["reserve", "release", "apologize"]
+
+
+@dataclass(frozen=True)
+class Point:
+    """Where a saga is stuck.
+
+    Attributes:
+        books: What the provider must have done in the end.
+        by_hand: The request that `status` has to let the operator take over.
+        cancels: Whether the customer cancels once the operator has acted.
+        lacks: The step that the worker's release doesn't have.
+    """
+
+    books: list[str]
+    troubles: dict[str, str] = field(default_factory=dict)
+    by_hand: str | None = None
+    cancels: bool = False
+    lacks: str | None = None
+
+
+POINTS = {
+    "failing step": Point(NEVER_CHARGED, {"charge": "down"}, by_hand="charge", cancels=True),
+    "uncertain step": Point(UNDONE, {"charge": "timeout"}, cancels=True),
+    "unstorable result": Point(UNDONE, {"charge": "unstorable"}, cancels=True),
+    "declined undo": Point(UNDONE, {"ship": "declined", "refund": "declined"}, by_hand="refund"),
+    "uncertain undo": Point(UNDONE, {"ship": "declined", "refund": "timeout"}),
+    "declined after the point of no return": Point(DONE, {"invoice": "declined"}, by_hand="invoice"),
+    "worker lacks a step": Point(UNDONE, {"ship": "declined", "refund": "down"}, lacks="charge"),
+}
+
+
+class Shop:
+    """A service with one saga, which is stuck once it has been created."""
+
+    def __init__(self, location, stack, point, runner):
+        self.location = location
+        self.clock = ManualClock()
+        self.provider = Provider(**point.troubles)
+        self.saga = self.provider.saga()
+        self.j = stack.enter_context(
+            journal.open(location, create=True, state=self.saga.reducer, clock=self.clock, grace=0)
+        )
+        self.worker = stack.enter_context(contextlib.ExitStack())
+        release = self.provider.saga(lacks=point.lacks)
+        if runner == "run" or point.lacks:
+            self.saga.run(self.j, "7", ORDER)
+        else:
+            self.saga.start(self.j, "7", ORDER)
+
+        if runner == "consumer":
+            retry = Retry(stuck_after=1, initial=timedelta(days=1))
+            self.worker.enter_context(release.consumer(self.j, retry=retry))
+            wait_until(lambda: any(each.needs_operator and each.error for each in list_problems(self, STREAM)))
+        else:
+            for _ in range(12):  # An hour.
+                self.clock.advance(timedelta(minutes=5))
+                if runner == "cron":
+                    release.recover(self.j, max_sleep=0)
+
+    def remedies(self):
+        problems = [*list_problems(self, None), *list_problems(self, STREAM)]
+        return list({repr(remedy): remedy for each in problems for remedy in each.remedies}.values())
+
+    def take(self, remedy):
+        command_line_offer(self, remedy).take()
+
+    def park(self):
+        self.take(next(each for each in self.remedies() if each.action == "park_event"))
+
+    def finish(self):
+        """Run the saga, and take each further offer that retries an event or records an effect that has happened."""
+        for _ in range(4):
+            self.clock.advance(timedelta(days=2))
+            self.saga.recover(self.j, max_sleep=0)
+            offers = [each for each in self.remedies() if each.reason != "done by hand" and each.outcome != "uncertain"]
+            onward = [each for each in offers if each.action in ("resolve", "resolve_group", "retry_consumer")]
+            if not onward:
+                return
+            # A retry that only hurries an event doesn't help if that event waits for a parked one.
+            self.take(min(onward, key=lambda each: each.purpose == "To retry now"))
+
+
+CASES = [
+    *itertools.product(POINTS, ["consumer", "cron"]),
+    # An unstorable result only needs its resolution, so there is no offer to park it.
+    *((name, "parked") for name in POINTS if name != "unstorable result"),
+    # Only a worker can lack a step of a saga that `run` has started.
+    *((name, "run") for name, point in POINTS.items() if not point.lacks),
+]
+
+
+@pytest.mark.parametrize("name, situation", CASES)
+def test_no_offer_repeats_an_effect_or_silently_drops_an_undo(tmp_path, name, situation):
+    point, taken = POINTS[name], []
+    for index in itertools.count():
+        with contextlib.ExitStack() as stack:
+            shop = Shop(tmp_path / str(index), stack, point, "consumer" if situation == "parked" else situation)
+            if situation == "parked":
+                shop.park()
+            assert situation == "parked" or shop.j.admin.status().needs_operator
+            remedies = shop.remedies()
+            take_and_check(shop, point, remedies[index])
+            taken.append(remedies[index])
+        if len(taken) == len(remedies):
+            break
+
+    if point.by_hand and situation != "run":
+        assert "done by hand" in [each.reason for each in taken]
+
+
+def take_and_check(shop, point, remedy):
+    shop.worker.close()  # Otherwise, it would race the operator and the customer.
+    shop.take(remedy)
+    expected = point.books
+    if remedy.reason == "done by hand":  # The provider keeps refusing, so only the resolution can move the saga on.
+        shop.provider.books.append(point.by_hand)
+        expected = UNDONE if point.cancels else expected
+    else:
+        shop.provider.troubles = {name: each for name, each in point.troubles.items() if name == "ship"}
+    if point.cancels:
+        shop.saga.cancel(shop.j, "7")
+
+    shop.finish()
+
+    books = shop.provider.books
+    if remedy.action == "dismiss_event":
+        assert "drops its remaining effects, including any undo" in remedy.purpose
+        assert books == expected[: len(books)], remedy
+    else:
+        assert books == expected, remedy
+        assert shop.saga.unfinished(shop.j) == []
