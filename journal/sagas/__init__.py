@@ -11,6 +11,7 @@ only hold decisions, such as a cancellation, whereas the effects of its steps an
     turns         yields the effects of one event
     storage       the reads and writes for which the journals have no public method
     running       runs one saga in the caller
+    progress      what an operator sees of a saga
     saga          the public class
 
 The names of the stored classes and commands include their module, so `decisions` must not move.
