@@ -83,6 +83,7 @@ class Shop:
         command_line_offer(self, remedy).take()
 
     def park(self):
+        self.worker.close()  # Otherwise, the offers would change while it goes on to the saga's later events.
         self.take(next(each for each in self.remedies() if each.action == "park_event"))
 
     def finish(self):
@@ -117,11 +118,13 @@ def test_no_offer_repeats_an_effect_or_silently_drops_an_undo(tmp_path, name, si
                 shop.park()
             assert situation == "parked" or shop.j.admin.status().needs_operator
             remedies = shop.remedies()
-            take_and_check(shop, point, remedies[index])
-            taken.append(remedies[index])
-        if len(taken) == len(remedies):
+            for remedy in remedies[index : index + 1]:
+                take_and_check(shop, point, remedy)
+                taken.append(remedy)
+        if index + 1 >= len(remedies):
             break
 
+    assert taken
     if point.by_hand and situation != "run":
         assert "done by hand" in [each.reason for each in taken]
 
