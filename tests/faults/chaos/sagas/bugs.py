@@ -14,12 +14,14 @@ def repeat_without_lookup() -> None:
 
 
 def drop_an_undo() -> None:
-    run_undos = turns._Turn.run_undos
+    intents = turns.intents
 
-    def run_other_undos(turn: turns._Turn) -> turns.Items:
-        return (item for item in run_undos(turn) if not isinstance(item, Intent) or item.key[-1] != "reserve")
+    def other_intents(*arguments: object) -> turns.Items:
+        for item in intents(*arguments):
+            if not isinstance(item, Intent) or item.key[1:] != ("undo", "reserve"):
+                yield item
 
-    mock.patch.object(turns._Turn, "run_undos", run_other_undos).start()
+    mock.patch.object(turns, "intents", other_intents).start()
 
 
 def ship_without_committing() -> None:
