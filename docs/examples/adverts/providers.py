@@ -1,4 +1,5 @@
 import os
+from collections.abc import Callable
 from datetime import timedelta
 from typing import Any
 
@@ -38,7 +39,7 @@ def post(provider: str, path: str, **body: object) -> str:
         raise
 
 
-def with_lookup(provider: str) -> dict[str, Any]:
+def lookup(provider: str) -> Callable[..., str]:
     def find(*_: object) -> str:
         key = current_attempt().idempotency_key
         response = client.get(url(provider, f"/requests/{key}"))
@@ -46,13 +47,16 @@ def with_lookup(provider: str) -> dict[str, Any]:
             raise NotPerformed("not found")
         return str(response.raise_for_status().json()["id"])
 
-    return {"provider": provider, "reconcile": find}
+    return find
 
 
-KEYS: dict[str, Any] = {"idempotent": timedelta(hours=23)}
-BOARD = with_lookup("board")
-AGENCY = with_lookup("agency") | KEYS
-BANK = KEYS | {"provider": "bank", "reconcile": "repeat"}
-HARMLESS: dict[str, Any] = {"on_uncertain": "continue"}
-MODEL = HARMLESS | {"provider": "model", "idempotent": "forever"}
-MAILER = HARMLESS | {"provider": "mailer"}
+def options(provider: str, **others: Any) -> dict[str, Any]:
+    return {"provider": provider, **others}
+
+
+KEYS = timedelta(hours=23)
+BOARD = options("board", reconcile=lookup("board"))
+AGENCY = options("agency", reconcile=lookup("agency"), idempotent=KEYS)
+BANK = options("bank", reconcile="repeat", idempotent=KEYS)
+MODEL = options("model", idempotent="forever", on_uncertain="continue")
+MAILER = options("mailer", on_uncertain="continue")

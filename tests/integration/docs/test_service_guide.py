@@ -1,5 +1,7 @@
 """Run the adverts' own test, and check that it notices the mistakes that the guide to a service warns of."""
 
+import asyncio
+import re
 import shutil
 import subprocess
 import sys
@@ -15,6 +17,7 @@ import journal
 from journal.testing import explore
 from tests.integration.docs.listings import listings
 from tests.integration.docs.pages import ROOT, edit
+from tests.support.threads import wait_until
 
 EXAMPLE = ROOT / "docs/examples/adverts"
 
@@ -34,9 +37,10 @@ def test_page_and_process_are_short() -> None:
     assert len(list(filter(None, lines))) <= 45
 
 
-def test_copy_of_the_example_passes_its_own_test() -> None:
+@pytest.mark.parametrize("verdict", ["quick", "slow", "spam"])
+def test_copy_of_the_example_passes_its_own_test(verdict: str) -> None:
     shutil.copytree(EXAMPLE, "copy")
-    command = [sys.executable, "-m", "pytest", "-q", "-W", "error", "--disable-plugin-autoload"]
+    command = [sys.executable, "-m", "pytest", "-q", "-W", "error", "--disable-plugin-autoload", "-k", verdict]
 
     done = subprocess.run(command, cwd="copy", capture_output=True, text=True, check=False)
 
@@ -77,3 +81,42 @@ def test_banks_402_with_an_unlisted_code_is_a_decline(monkeypatch: pytest.Monkey
         advert = guide.adverts.run(j, "1", guide.Advert("Piano", 900))
 
     assert (advert.status, advert.step) == ("undone", "charge")
+
+
+def convert_to_asyncio() -> None:
+    """Make the changes that the page lists for asyncio."""
+    edit("providers.py", "def post(", "async def post(")
+    edit("providers.py", "def find(", "async def find(")
+    edit("providers.py", "http.send(client, request)", "(await http.send_async(client, request))")
+    edit("providers.py", "client.get(", "await client.get(")
+    edit("adverts.py", " post(", " await post(")
+    process = Path("adverts.py")
+    process.write_text(re.sub(r"(?m)^def ", "async def ", process.read_text(encoding="utf-8")), encoding="utf-8")
+
+
+def test_withdrawn_advert_is_undone_with_asyncio(monkeypatch: pytest.MonkeyPatch) -> None:
+    convert_to_asyncio()
+    guide = import_module("adverts")
+    adverts, paths = guide.adverts, []
+
+    def answer(request: httpx.Request) -> httpx.Response:
+        paths.append(request.url.path)
+        if request.url.path == "/reserve":
+            raise httpx.ReadTimeout("Only the lookup can tell that this has arrived.")
+        return httpx.Response(200, json={"id": "fine"})
+
+    async def wait_for(j: journal.AsyncJournal, status: str) -> None:
+        await asyncio.to_thread(wait_until, lambda: adverts.get(j.sync, "1").status == status)
+
+    async def serve() -> None:
+        async with journal.open_async(":memory:", state=adverts.reducer, run_timeout=30) as j, adverts.consumer(j):
+            await adverts.start(j, "1", guide.Advert("Piano", 900))
+            await wait_for(j, "waiting")
+            await adverts.cancel(j, "1")
+            await wait_for(j, "undone")
+
+    monkeypatch.setattr("providers.client", httpx.AsyncClient(transport=httpx.MockTransport(answer)))
+    asyncio.run(serve())
+
+    actions = [path for path in paths if not path.startswith(("/requests/", "/mail/"))]
+    assert actions == ["/reserve", "/translate", "/screen", "/review", "/discard", "/release"]
