@@ -6,6 +6,7 @@ only hold decisions, such as a cancellation, whereas the effects of its steps an
     declarations  `Step`, `Undo` and `Wait`, and the `SagaState` that their functions receive
     validation    finds the mistakes in a list of steps
     decisions     the stored events, and the reducer that settles every race between them
+    declines      retries the declines from which a saga can't go on
     definition    one release's steps, and whether they can run a stored plan
     states        builds a `SagaState` from the decisions and the effects
     turns         yields the effects of one event

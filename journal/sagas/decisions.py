@@ -70,7 +70,7 @@ class Decisions(Generic[T]):
         committed: The first impossible step, from just before it starts.
         reached: The last `Wait` that has begun.
         step: The `Wait` at which the saga is, or the step that has caused its cancellation.
-        reason: That of the cancellation. A decline has none, because its effect's record has the error.
+        reason: That of the cancellation. A declined `Step` has none, because its effect's record has the error.
     """
 
     status: Status | Literal["new"] = "new"

@@ -35,7 +35,8 @@ class SagaState(Generic[T]):
         step: The current step. After a decline or a missed deadline, it's the step that was the cause.
         results: By name, the result of each step that has happened and the answer of each `Wait`. A step's `run`
             and `reconcile` only get the earlier ones. A step that was left out or skipped has none.
-        reason: Why the saga is being undone: the step's error, "timed out", or what you passed to `cancel`.
+        reason: Why the saga is being undone: the step's error, "timed out", or what you passed to `cancel`. Of a poll's
+            error, only the name of its class is stored.
     """
 
     id: str
@@ -97,7 +98,7 @@ class Step(IntentOptions, Generic[T]):
         optional: If the step is declined or gives up, carry on without it. While its outcome is unknown, the saga waits
             as it does for any other step.
         on_uncertain: "continue" carries on if nobody can tell whether the step has happened. That's only allowed with
-            `undo=None`. A decline is then retried, unless the step is `idempotent="forever"`.
+            `undo=None`. Such a step can't serve as a check, because a timeout lets the saga go on.
         give_up_after: As in `Intent`. Giving up counts as a decline, and doesn't apply where a decline is retried.
     """
 

@@ -8,8 +8,11 @@ from dataclasses import fields
 from functools import partial
 from typing import Any, Final, NoReturn
 
+from msgspec.structs import replace
+
+from journal._base.primitives.validation import exception_types
 from journal.errors import NotPerformed
-from journal.sagas import decisions
+from journal.sagas import decisions, declines
 from journal.sagas.decisions import Decisions, Plan
 from journal.sagas.declarations import IntentOptions, SagaState, Step, Undo, Wait
 from recovery import Intent
@@ -35,7 +38,7 @@ class SagaDefinition:
         permanent: ExceptionTypes,
     ) -> None:
         self.name = name
-        self.permanent = as_tuple(permanent)
+        self.permanent = exception_types(permanent, "permanent")
         self.reducer = decisions.new_reducer(name, input_type)
         self._started = decisions.started_class(name, input_type)
         self._roles: list[tuple[AnyStep, str]] = [(step, _role_of(step)) for step in steps]
@@ -69,25 +72,22 @@ class SagaDefinition:
 
     def step_intent(self, stream: str, step: Step[Any], saga: SagaState[Any], *, may_fail: bool, **more: Any) -> Intent:
         """Return the intent of a step. Unless it `may_fail`, its declines are retried."""
-        options = intent_options(step) | more
+        options = intent_options(step) | more | {"on_uncertain": step.on_uncertain}
+        intent = _new_intent(step_key(stream, step.name), step, (saga,), **options)
         if may_fail:
-            options |= {"permanent": self._declines(step), "give_up_after": step.give_up_after}
-        else:
-            options["not_performed"] += self._declines(step)
-        return _new_intent(step_key(stream, step.name), step, (saga,), on_uncertain=step.on_uncertain, **options)
+            return replace(intent, permanent=self._declines(step), give_up_after=step.give_up_after)
+        return declines.retried(intent, self._declines(step))
 
     def undo_intent(self, stream: str, step: Step[Any], saga: SagaState[Any], result: object) -> Intent:
         """Return the intent of a step's undo."""
         undo: Any = step.undo
         options = intent_options(undo)
         options["provider"] = undo.provider or step.provider
-        # As a permanent failure, a decline would end the event. An operator who then dismissed that failure, as they
-        # would any other decline, would silently drop the remaining undos.
-        options["not_performed"] += self._declines(step)
-        return _new_intent(undo_key(stream, step.name), undo, (saga, result), **options)
+        intent = _new_intent(undo_key(stream, step.name), undo, (saga, result), **options)
+        return declines.retried(intent, self._declines(step))
 
     def _declines(self, step: Step[Any]) -> tuple[type[Exception], ...]:
-        return self.permanent + as_tuple(step.permanent)
+        return self.permanent + exception_types(step.permanent, "permanent")
 
 
 def step_key(stream: str, name: str) -> tuple[str, str, str]:
@@ -112,12 +112,7 @@ def lacking_step(stream: str, name: str, role: str) -> LookupError:
 def intent_options(action: IntentOptions) -> dict[str, Any]:
     """Return the options that a step or an undo passes on to its `Intent`."""
     options = {name: getattr(action, name) for name in _OPTIONS}
-    return options | {"not_performed": as_tuple(action.not_performed)}
-
-
-def as_tuple(types: ExceptionTypes) -> tuple[type[Exception], ...]:
-    """Return one exception class or several as a tuple."""
-    return types if isinstance(types, tuple) else (types,)
+    return options | {"not_performed": exception_types(action.not_performed, "not_performed")}
 
 
 def _new_intent(key: tuple[str, ...], action: Any, arguments: tuple[object, ...], **options: Any) -> Intent:

@@ -78,37 +78,45 @@ class _SagaTurn:
     def run_steps(self, *, after: str | None) -> Items:
         """Yield the steps that follow another, up to the next `Wait` or the end."""
         roles = list(self._state.steps.values())
-        last_undoable = roles.index("impossible") if "impossible" in roles else len(roles)
+        point_of_no_return = roles.index("impossible") if "impossible" in roles else len(roles)
         for index in range(self._names.index(after) + 1 if after else 0, len(roles)):
             step = self._steps[self._names[index]]
-            may_fail = index <= last_undoable or step.optional
+            may_fail = index <= point_of_no_return or step.optional
             if isinstance(step, Wait):
                 has_deadline = may_fail and step.timeout is not None
                 deadline: Any = (step.timeout, _failure(step, decisions.TIMED_OUT)) if has_deadline else None
                 yield decide(self._stream, SagaEvent("waiting", step.name), deadline)
                 return
-            if index == last_undoable:
+            if index == point_of_no_return:
                 yield decide(self._stream, SagaEvent("committed", step.name))
             yield self._step_intent(step, may_fail=may_fail)
         yield decide(self._stream, self._state.ending("done"))
 
     def _step_intent(self, step: Step[Any], *, may_fail: bool) -> Intent:
         saga = self._state_at(step.name, "running")
-        if self._state.has_failed(step.name):  # Its record needs a handler, whatever a release has changed since.
-            step, may_fail = replace(step, on_uncertain="stop"), True
-        if not may_fail:
-            return self._saga.step_intent(self._stream, step, saga, may_fail=False)
-        # An operator could resend a step that was passed in doubt, and its decline must not undo the saga then.
-        if step.may_pass_in_doubt:
-            return self._saga.step_intent(self._stream, step, saga, may_fail=False, give_up_if=self._is_cancelled)
+        condition = self._is_cancelled if may_fail else None
+        if not self._handles_decline(step, may_fail=may_fail):
+            return self._saga.step_intent(self._stream, step, saga, may_fail=False, give_up_if=condition)
         return self._saga.step_intent(
             self._stream,
-            step,
+            replace(step, on_uncertain="stop") if step.may_pass_in_doubt else step,
             saga,
             may_fail=True,
             give_up_if=self._is_cancelled,
             on_permanent_failure=lambda _: [decide(self._stream, _failure(step, None))],
         )
+
+    def _handles_decline(self, step: Step[Any], *, may_fail: bool) -> bool:
+        """Return whether a step's intent gets the handler that undoes the saga or skips the step."""
+        if self._state.has_failed(step.name):  # Its record needs a handler, whatever a release has changed since.
+            return True
+        if not may_fail or not step.may_pass_in_doubt:
+            return may_fail
+        # An effect with a handler can't be passed in doubt. So this step has one until an attempt is in doubt.
+        with suppress(EffectPrunedError):
+            record = self._j.get_effect(step_key(self._stream, step.name))
+            return record is None or record.phase == "failed"
+        return False
 
     def _is_cancelled(self) -> bool:
         return bool(self._j.load(self._stream).state.is_cancelled)
@@ -131,11 +139,12 @@ class _SagaTurn:
     def run_undos(self) -> Items:
         """Yield the undo of each step that has happened, in reverse."""
         state = self._state
-        begun = [name for name in self._names if name == state.reached or self._has_record(name)]
+        records = states.read_steps(self._j, self._stream)
+        begun = [name for name in self._names if name == state.reached or name in records or self._is_pruned(name)]
         # The steps after these have never started, and they would give up if they had a turn now.
         passed = self._names[: self._names.index(begun[-1]) + 1] if begun else []
         self._read_results(len(passed))
-        reason = states.find_reason(state, states.read_steps(self._j, self._stream))
+        reason = states.find_reason(state, records)
         for name in reversed(passed):
             if state.steps[name] == "undoable" and name in self._results:
                 saga = states.copy_for(self._stream, state, self._results, "undoing", state.step, reason)
@@ -175,21 +184,20 @@ class _SagaTurn:
         except EffectFailedError:  # It certainly didn't happen.
             pass
         except (EffectUnresolvedError, EffectPrunedError) as error:
-            is_harmless = self._state.steps[name] != "undoable"
+            status, has_undo = self._state.status, self._state.steps[name] == "undoable"
+            is_needed_for_undo = status == "undoing" and has_undo
             is_lost = isinstance(error, EffectPrunedError) or error.record is None
-            if is_lost and self._state.status != "done":
-                if self._state.status == "undone" or (is_harmless and self._state.is_cancelled):
-                    return
+            if is_lost and (is_needed_for_undo or status in ("running", "waiting")):
                 raise _lost_step(self._saga.name, key) from error
-            # A step in doubt must be settled before its undo. Going forward, the engine has let the saga pass it.
-            if self._state.status == "undoing" and not is_harmless:
+            if is_needed_for_undo:  # It's in doubt. On the way forward, such a step has been passed on purpose.
                 raise
 
-    def _has_record(self, name: str) -> bool:
+    def _is_pruned(self, name: str) -> bool:
         try:
-            return self._j.get_effect(step_key(self._stream, name)) is not None
+            self._j.get_effect(step_key(self._stream, name))
         except EffectPrunedError:
             return True
+        return False
 
 
 def _failure(step: Step[Any] | Wait[Any], reason: str | None) -> SagaEvent:

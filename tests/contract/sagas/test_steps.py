@@ -55,6 +55,13 @@ def test_permanent_of_a_step_only_applies_to_that_step(shop):
     assert orders.where == ("undone", "ship")
 
 
+def test_permanent_can_be_a_list(shop):
+    orders = shop.release("charge", shop.step("ship", permanent=[KeyError, IndexError]))
+    shop.before["ship"] = IndexError()
+
+    assert orders.run("1", Order()).status == "undone"
+
+
 def test_step_whose_when_is_false_is_left_out(shop):
     orders = shop.release(shop.step("insure", when=lambda order: order.cents > 100), "ship")
 
@@ -282,6 +289,23 @@ def test_declined_undo_blocks_the_others_until_it_is_resolved(shop):
     assert (orders.where, shop.done) == (("undone", "ship"), ["reserve", "charge", "unreserve"])
 
 
+@pytest.mark.parametrize("request_name", ["uncharge", "bill"])
+def test_retried_decline_from_a_gateway_is_not_sent_again_after_its_key_has_expired(shop, request_name):
+    options = {"idempotent": timedelta(hours=1), "reconcile": "repeat"}
+    charge = shop.step("charge", undo=Undo(shop.request("uncharge"), **options))
+    orders = shop.release(charge, shop.step("ship", undo="impossible"), shop.step("bill", **options))
+    if request_name == "uncharge":
+        shop.before["ship"] = Declined()
+    shop.after[request_name] = Declined()
+    shop.after[request_name].status_code = 504
+    orders.begin()
+    shop.after.clear()
+
+    left = orders.work(after=DAY)
+
+    assert (left[0].state, shop.done.count(request_name)) == ("uncertain", 1)
+
+
 @pytest.mark.parametrize("first_undo", [None, "impossible"])
 def test_declined_optional_step_is_skipped(shop, first_undo):
     orders = shop.release(shop.step("charge", undo=first_undo), shop.step("insure", optional=True), "ship")
@@ -335,6 +359,18 @@ def test_harmless_step_in_doubt_can_be_passed_and_blocks_no_undo(shop):
     orders.work()
 
     assert (orders.where, shop.done) == (("undone", None), ["charge", "mail", "uncharge"])
+
+
+@pytest.mark.parametrize("is_down_at_first", [False, True])
+def test_decline_of_a_harmless_step_undoes_the_saga(shop, is_down_at_first):
+    orders = shop.release("charge", shop.step("ask", undo=None, on_uncertain="continue"), approval())
+    shop.before["ask"] = NotPerformed("down") if is_down_at_first else Declined("unlisted")
+    orders.begin()
+    shop.before["ask"] = Declined("unlisted")
+
+    assert orders.work(after=DAY) == []
+
+    assert (orders.where, shop.done) == (("undone", "ask"), ["charge", "uncharge"])
 
 
 @pytest.mark.parametrize("fault, notice, status", [(None, "thank", "done"), (Declined(), "apologize", "undone")])
