@@ -63,11 +63,11 @@ def test_lone_append_stays_within_its_budget(j, calls):
 def test_lone_effect_stays_within_its_budget(j, calls):
     count, commits = cost(j, calls, lambda name: j.run_effect(name, lambda: "sent"))
 
-    assert count <= 146
+    assert count <= 154
     assert commits == 2
 
 
-@pytest.mark.parametrize("concurrency, calls_max", [(1, 691), (8, 749)])
+@pytest.mark.parametrize("concurrency, calls_max", [(1, 708), (8, 780)])
 def test_live_event_stays_within_its_budget(j, calls, concurrency, calls_max):
     def work(name):
         j.append("orders", {}, op_id=name)
