@@ -112,7 +112,7 @@ nav:
       - guides/effects.md
       - guides/failures.md
       - guides/consumers.md
-      - guides/sagas.md
+      - guides/processes.md
       - guides/timers.md
       - guides/read-models.md
       - guides/testing.md

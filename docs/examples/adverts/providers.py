@@ -29,7 +29,7 @@ def error_code(response: httpx.Response) -> Any:
 
 def post(provider: str, path: str, **body: object) -> str:
     request = client.build_request("POST", url(provider, path), json=body)
-    try:  # http.send adds the Idempotency-Key header.
+    try:
         return str(http.send(client, request).json()["id"])
     except httpx.HTTPStatusError as error:
         code = error_code(error.response)

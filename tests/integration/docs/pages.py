@@ -39,7 +39,7 @@ PAGES = [
 ]
 EXAMPLES = {
     ROOT / "docs/guides/service.md": ROOT / "docs/examples/adverts",
-    ROOT / "docs/guides/sagas.md": ROOT / "docs/examples/payouts",
+    ROOT / "docs/guides/processes.md": ROOT / "docs/examples/payouts",
     ROOT / "docs/operate/shard.md": ROOT / "docs/examples/shards",
 }
 """Maps each page whose blocks use the files of an example to that example."""

@@ -24,7 +24,7 @@ SHIFT = timedelta(hours=8)
 @pytest.fixture(autouse=True)
 def _files(tmp_path: Path) -> Iterator[None]:
     shutil.copy(ROOT / "docs/examples/badges.py", tmp_path)
-    with listings("guides/sagas.md", tmp_path):
+    with listings("guides/processes.md", tmp_path):
         yield
 
 

@@ -16,7 +16,7 @@ from tests.integration.docs.pages import edit
 
 @pytest.fixture(autouse=True)
 def _files(tmp_path: Path) -> Iterator[None]:
-    with listings("guides/sagas.md", tmp_path):
+    with listings("guides/processes.md", tmp_path):
         yield
 
 

@@ -211,7 +211,7 @@ def test_billing_sends_each_notice_once_or_lists_it(monkeypatch: pytest.MonkeyPa
 @pytest.fixture
 def badges(tmp_path: Path) -> Iterator[Any]:
     shutil.copy(ROOT / "docs/examples/badges.py", tmp_path)
-    with listings("guides/sagas.md", tmp_path):
+    with listings("guides/processes.md", tmp_path):
         yield import_module("badges")
 
 

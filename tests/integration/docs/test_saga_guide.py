@@ -20,7 +20,7 @@ ORDER = "order-1"
 
 @pytest.fixture(autouse=True)
 def _files(tmp_path: Path) -> Iterator[None]:
-    with listings("guides/sagas.md", tmp_path):
+    with listings("guides/processes.md", tmp_path):
         yield
 
 

@@ -16,7 +16,7 @@ from tests.integration.docs.pages import ROOT, read_blocks, write_earlier_files,
 PAGES = [
     "start/tutorial",
     "guides/service",
-    "guides/sagas",
+    "guides/processes",
     "guides/testing",
     "guides/consumers",
     "integrations/webhooks",
