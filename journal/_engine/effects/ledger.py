@@ -148,12 +148,12 @@ def are_different_requests(first: bytes | None, second: bytes | None) -> bool:
 def replaces_request(last: records.StoredEffectEvent, request: bytes | None) -> bool:
     """Return whether a call with this fingerprint would replace the request of the effect's last record.
 
-    If `give_up_if` has withdrawn that request, even an equal one takes its place.
+    If that request was withdrawn, for example by `give_up_if`, even an equal one takes its place.
     """
-    if last.phase is records.CLEARED or last.request is None or request is None:
+    if last.phase is records.CLEARED:
         return False
     was_withdrawn = last.is_finished_failure and not is_handled(last)
-    return was_withdrawn or request != last.request
+    return was_withdrawn or are_different_requests(request, last.request)
 
 
 def _corrected_by(last: records.StoredEffectEvent, first: records.StoredEffectEvent) -> int:

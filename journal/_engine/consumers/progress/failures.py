@@ -20,6 +20,7 @@ from journal._base.support.marks import (
     REFUSED_CORRECTION,
     SHARED_KEY,
     UNHANDLED_REFUSAL,
+    WITHHELD_EFFECT,
     has_mark,
 )
 from journal._base.support.redaction import error_text, traceback_text
@@ -35,6 +36,8 @@ NEEDS_HANDLER: Final = "needs-handler"
 """The stored reason of a stop at a refused `Execute` without `on_refused`. The error can be of any subclass."""
 KEY_OF_OTHER: Final = "key-of-other"
 """The stored reason of a conflict at a key that another consumer has used for the same event."""
+WITHHELD: Final = "withheld"
+"""The stored reason of a stop at a row that `run_rows` wasn't given, or whose earlier version an operator stopped."""
 WAITING: Final = "waiting"
 """The reason of a stop at an event that isn't ready. It is stored like a failure, but nothing has failed."""
 _WAITS: Final = ("too-early", "restored", "owner-silent")
@@ -142,6 +145,8 @@ def _with_cause(ctx: Context, failure: ConsumerFailure, cause: Stop | Exception)
             return replace(failure, is_stuck=True, key=encode_key(cause.key), reason="dismissed")
         if error is not None and has_mark(error, SHARED_KEY):  # No retry can help either.
             return replace(failure, is_stuck=True, key=encode_key(cause.key), reason=KEY_OF_OTHER)
+        if error is not None and has_mark(error, WITHHELD_EFFECT):  # Its provider has nothing to do with it.
+            return replace(failure, is_stuck=True, key=encode_key(cause.key), reason=WITHHELD)
         if error is not None and cause.reason == "orphaned":  # Nor here, and no record says why the effect is missing.
             text = error_text(error, ctx.redact)
             return replace(failure, is_stuck=True, key=encode_key(cause.key), reason=cause.reason, error=text)

@@ -1,0 +1,69 @@
+"""Describes what is left of a list from `run_rows`, with one entry for each row."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from msgspec.structs import replace
+
+from journal._base.codec.keys import encode_key
+from journal._base.format.packing import digest
+from journal._base.format.records import ACCEPTED, PARK_ACTION, UNCERTAIN, VIA_RESOLVE, ActionRow
+from journal._base.primitives.requests import Context
+from journal._base.storage import Reader
+from journal._engine.consumers.progress.failures import WITHHELD
+from journal._engine.consumers.repairs import cursor_actions
+from journal._engine.effects import ledger
+from journal._engine.log import reading
+from journal.values.rows import LeftRow, RowState
+from recovery import Leftover
+
+_STATES: Final[dict[str, RowState]] = {
+    "failed-permanently": "rejected",
+    "uncertain": "uncertain",
+    "failed-permanently-in-doubt": "uncertain",
+    "parked": "parked",
+    WITHHELD: "missing",
+    "at-limit": "waiting",
+    "blocked": "waiting",
+}
+
+
+def describe_rows(ctx: Context, name: str, left: Iterable[Leftover], reader: Reader) -> list[LeftRow]:
+    """Describe each row by its first entry that needs an operator, or else by its first entry."""
+    chosen: dict[str | int, Leftover] = {}
+    for item in sorted(left, key=lambda each: (not each.needs_operator, each.position, each.state == "parked")):
+        chosen.setdefault(item.stream or item.position, item)  # An erased row has no stream.
+    return [_describe(ctx, name, item, reader) for item in chosen.values()]
+
+
+def _describe(ctx: Context, name: str, item: Leftover, reader: Reader) -> LeftRow:
+    state = _STATES.get(item.state, "stuck" if item.needs_operator else "waiting")
+    row = LeftRow(item.stream, state, item.key, item.error, item.position, item.needs_operator)
+    effect = ledger.read_effect(reader, encode_key(item.key)) if item.key else None
+    # Two rows that have the same key by mistake conflict too, but the second one hasn't been sent.
+    if effect and effect.record.stream_hash == digest(item.stream.encode()):
+        if item.state == "conflict" and effect.record.phase is ACCEPTED:
+            return replace(row, state="changed", error="it was already sent with the data of an earlier version")
+        if effect.record.phase is UNCERTAIN and effect.record.via is not VIA_RESOLVE and state != "parked":
+            return replace(row, state="uncertain")
+    if item.state in ("conflict", WITHHELD) and (held := find_held(ctx, name, item.stream, item.position, reader)):
+        return replace(row, state="parked", error="an operator has stopped an earlier version", position=held)
+    return replace(row, error=None) if state == "missing" else row
+
+
+def find_held(ctx: Context, name: str, row_id: str, before: int, reader: Reader) -> int:
+    """Return the position of an earlier version of a row that an operator has parked or dismissed, or 0."""
+    index = cursor_actions.read_index(reader, name, ctx.action_indexes)
+    if not index.passed:
+        return 0
+    earlier = (each.position for each in reading.envelopes(reader, row_id, 0) if each.position < before)
+    lasts = cursor_actions.read_lasts(reader, name, earlier, index)
+    return next((position for position, last in lasts.items() if is_hold(last)), 0)
+
+
+def is_hold(last: ActionRow) -> bool:
+    """Return whether an operator has stopped a version. A resolution or `recover` may have parked it instead."""
+    is_parked = last.action == PARK_ACTION and last.actor != "recover" and not cursor_actions.is_resolution(last)
+    return is_parked or last.action == "dismiss"

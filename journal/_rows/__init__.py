@@ -1,0 +1,9 @@
+"""`Journal.run_rows` and `Journal.preview_rows`, a layer above `recover` with `keep_going`.
+
+Each row is a stream, and each of its versions is an event.
+
+    running    the two calls
+    gate       decides which version may start an effect
+    changes    compares the given rows with the stored ones, and stores the new versions
+    spellings  notices an ID that was only respelled
+"""

@@ -1,0 +1,171 @@
+"""Decides which version of a row may start an effect.
+
+Only the latest version may, provided that the call was given it and no operator has stopped an earlier one.
+
+A new version withdraws whatever the earlier ones certainly haven't done, and may then take over their keys. An outdated
+version therefore only needs a turn for an attempt that may have happened. That attempt is looked up or becomes
+uncertain, and is only repeated if the latest version would send the same request.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator, Mapping
+from functools import partial
+from operator import attrgetter
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from journal._base import storage
+from journal._base.format.records import ACCEPTED, PERMANENT, UNWANTED
+from journal._base.format.tables import UNFINISHED_LINKS
+from journal._base.primitives.requests import Callback, Context, NoSlotError, Read, Steps
+from journal._base.support.marks import WITHHELD_EFFECT, add_mark
+from journal._engine.consumers.events import conditions
+from journal._engine.effects import ledger, links
+from journal._engine.effects.calls import EffectCall, new_call
+from journal._engine.effects.options import options_of
+from journal._engine.log import reading
+from journal._engine.log.hooks import Hooks
+from journal._ops.reports.rows import find_held
+from journal.errors import EffectConflictError
+from journal.values import Committed
+from recovery import Execute, Intent
+from recovery.iterators import closing, next_item
+from recovery.source import EventWork
+
+_MISSING: Final = "its row wasn't given to the last run. Give the row again if you want it, and otherwise remove it"
+_HELD: Final = "an operator has parked or dismissed an earlier version of its row"
+_REPLACED: Final = f"{UNWANTED}: its row has a later version"
+
+
+class RowGate:
+    """The `recovery.source.Gate` of one call of `run_rows`.
+
+    Attributes:
+        versions: The version of each row that the call was given. Set it before the walk.
+        on_turn: Called with a row's ID whenever that version has had a turn.
+    """
+
+    def __init__(self, ctx: Context, hooks: Hooks, name: str, intents: Callable[[Committed], object]) -> None:
+        self._ctx = ctx
+        self._hooks = hooks
+        self._name = name
+        self._intents = intents
+        self.versions: Mapping[str, str] = {}
+        self.on_turn: Callable[[str], None] = lambda _: None
+
+    def begin_turn(self, event: Committed) -> Steps[bool]:
+        """Withdraw the certain failures of the row's outdated versions, and return whether this one has any work."""
+        if event.sequence == 1 and self._is_given(event):  # No version is earlier, and each effect checks for later.
+            return True
+        is_outdated = yield from _is_outdated(event)
+        through = event.position if is_outdated else event.position - 1
+        read = Read(partial(self._read_unfinished, event.stream, through), is_long=True)
+        states = yield from read
+        while failure := next(filter(_can_withdraw, states), None):
+            withdrawal = replace(failure.record, at=self._ctx.now())
+            yield from ledger.conclude(failure, [ledger.give_up(failure, withdrawal, UNWANTED, PERMANENT, _REPLACED)])
+            states = yield from read
+        own = (state for state in states if state.record.event_position == event.position)
+        return not is_outdated or any(ledger.is_open(each) or ledger.awaits_resolution(each.record) for each in own)
+
+    def _read_unfinished(self, row_id: str, through: int, reader: storage.Reader) -> list[ledger.State]:
+        positions = [each.position for each in reading.envelopes(reader, row_id, 0) if each.position <= through]
+        reads = [partial(links.read_span, table=UNFINISHED_LINKS, first=each, last=each) for each in positions]
+        found = storage.read_together(reader, *reads)
+        return [state for states in found for state in states if state.record.consumer == self._name]
+
+    def end_turn(self, work: EventWork[Committed, Any]) -> None:
+        if self._is_given(work.committed) and not isinstance(work.failure, NoSlotError):
+            self.on_turn(work.committed.stream)
+
+    def check(self, item: Intent | Execute) -> None:
+        if isinstance(item, Execute) or item.on_permanent_failure is not None:
+            raise TypeError(
+                "run_rows accepts neither Execute nor on_permanent_failure, because an edit couldn't take back what "
+                "they have done. Remove them, or use a Saga."
+            )
+
+    def restrict(self, event: Committed, call: EffectCall) -> None:
+        call.can_give_up = call.takes_over_withdrawn = True
+        call.is_unwanted = partial(self._is_unwanted, event, call, call.is_unwanted)
+
+    def _is_unwanted(
+        self, event: Committed, call: EffectCall, own_condition: Callable[[], Steps[bool]] | None
+    ) -> Steps[bool]:
+        """Return whether an effect gives up. Raise if it may still be wanted, but this call must not send it."""
+        is_outdated = yield from _is_outdated(event)
+        # The intent's own condition may depend on data that has since been replaced.
+        if not is_outdated and own_condition is not None and (yield from own_condition()):
+            return True
+        obstacle = _REPLACED if is_outdated else (yield from self._find_obstacle(event))
+        if obstacle is None:
+            return False
+
+        state = yield from call.read_state()
+        if state is not None and ledger.is_open(state):
+            if call.lookup is None and not call.is_repeatable(state.record):
+                return False  # Nothing can send it again, so it becomes uncertain as it would without an edit.
+            if is_outdated:
+                return not (yield from self._is_carried_on(event, call))
+            # With "continue", a lookup that can't tell would end the row for good.
+            if call.lookup is not None and call.intent.on_uncertain != "continue":
+                return True  # That only looks it up. If it didn't happen, we are asked again.
+        if is_outdated:
+            return True
+        raise add_mark(EffectConflictError(call.key, obstacle), WITHHELD_EFFECT)
+
+    def _is_given(self, event: Committed) -> bool:
+        return self.versions.get(event.stream) == event.op_id
+
+    def _find_obstacle(self, latest: Committed) -> Steps[str | None]:
+        """Return why a row's latest version may not send anything, if that is so."""
+        if not self._is_given(latest):
+            return _MISSING
+        if latest.sequence == 1:
+            return None
+        read = Read(partial(find_held, self._ctx, self._name, latest.stream, latest.position), is_long=True)
+        return _HELD if (yield from read) else None
+
+    def _is_carried_on(self, outdated: Committed, call: EffectCall) -> Steps[bool]:
+        """Return whether the next effect of the row's latest version is the same request as an outdated one's."""
+        latest = yield from Read(partial(self._read_latest, outdated), is_long=True)
+        if call.request is None or latest is None or (yield from self._find_obstacle(latest)):
+            return False
+        successor = None
+        with contextlib.suppress(Exception):  # That version's own turn reports an error of its `intents`.
+            successor = yield from self._find_next_call(latest)
+        if successor is None or (successor.encoded_key, successor.request) != (call.encoded_key, call.request):
+            return False
+        condition = successor.intent.give_up_if
+        return condition is None or not (yield from conditions.is_unwanted(self._ctx, self._hooks, condition, latest))
+
+    def _read_latest(self, outdated: Committed, reader: storage.Reader) -> Committed | None:
+        pages = reading.Scan(reader, outdated.stream, outdated.position).pages(self._hooks.schema, sys.maxsize)
+        return max((page[-1] for page in pages), key=attrgetter("position"), default=None)
+
+    def _find_next_call(self, event: Committed) -> Steps[EffectCall | None]:
+        """Return a version's first effect that hasn't succeeded. As in a turn, a generator gets no further."""
+        intents = yield Callback(self._intents, (event,), event=event)
+        iterator = intents if isinstance(intents, AsyncIterator) else iter(intents)
+        try:
+            while isinstance(intent := (yield next_item(iterator, None, event)), Intent):
+                call = new_call(self._ctx, intent, options_of(intent, has_policy=False))
+                state = yield from call.read_state()
+                if state is None or state.record.phase is not ACCEPTED or call.mismatch(state.record):
+                    return call
+        finally:
+            if isinstance(iterator, Generator | AsyncGenerator):
+                yield closing(iterator)
+        return None
+
+
+def _is_outdated(event: Committed) -> Steps[bool]:
+    return (yield from Read(partial(reading.sequence, stream=event.stream))) > event.sequence
+
+
+def _can_withdraw(state: ledger.State) -> bool:
+    return not ledger.may_have_happened(state.record) and not state.record.is_finished_failure

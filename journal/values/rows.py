@@ -1,0 +1,88 @@
+"""What `Journal.run_rows` passes to `intents`, and what it returns. All of these names are provisional."""
+
+from __future__ import annotations
+
+from typing import Any, Final, Literal
+
+import msgspec
+
+from recovery.intents import Key
+
+RowPlan = Literal["new", "edited", "removed", "unfinished", "missing"]
+RowState = Literal["waiting", "missing", "rejected", "changed", "uncertain", "parked", "stuck"]
+
+_REMEDIES: Final[dict[RowState, str]] = {
+    "waiting": "Run the script again later",
+    "missing": "Give the row again if you want it, and otherwise remove it",
+    "rejected": "Correct the row",
+    "changed": "Change the row back, because it was already sent",
+    "uncertain": "Check the provider's records, and then run `journal resolve`",
+    "parked": "If it was done by hand, run `journal dismiss --stream`. Otherwise, `journal retry` position {position}",
+    "stuck": "Fix the cause",
+}
+_TRY_AGAIN_LATER: Final = 75
+"""The exit status `EX_TEMPFAIL`, which `os` doesn't define on every platform."""
+
+
+class Row(msgspec.Struct, frozen=True):
+    """One version of a row, as `Journal.run_rows` passes it to `intents`.
+
+    Attributes:
+        id: The row's ID. An effect whose key has only this runs once for the row.
+        data: The row's data as it was stored, or `None` if the row was removed.
+        version: A digest of the row's versions so far. An effect whose key also has this runs after each change.
+    """
+
+    id: str
+    data: Any
+    version: str
+
+
+class LeftRow(msgspec.Struct, frozen=True):
+    """A row that isn't finished. Printing it gives one line, with the remedy for its state.
+
+    Attributes:
+        id: The row's ID.
+        state: Why it isn't finished:
+
+            - `waiting`: a later run should finish it.
+            - `missing`: the last run wasn't given the row. Give it again, or remove it.
+            - `rejected`: an effect has failed permanently. Correct the row.
+            - `changed`: an effect was already sent with another `request`. Change the row back.
+            - `uncertain`: an effect may or may not have happened. Find out, and resolve it.
+            - `parked`: an operator has set it aside. Dismiss it if it was done by hand, and otherwise retry it.
+            - `stuck`: fix the cause in `error`.
+        key: The key of the effect that holds it up, if any.
+        error: The last error, such as the provider's reason for a rejection. Secrets are masked as in the log.
+        position: The position of the version that an operator would act on.
+        needs_operator: Whether a person has to act, because no later run is expected to finish it.
+    """
+
+    id: str
+    state: RowState
+    key: Key | None
+    error: str | None
+    position: int
+    needs_operator: bool
+
+    def __str__(self) -> str:
+        details = ": ".join(" ".join(str(each).split()) for each in (self.key, self.error) if each)
+        remedy = _REMEDIES[self.state].format(position=self.position)
+        return f"{self.state}: {self.id}. {remedy}. {details}".strip()
+
+
+class RowReport(msgspec.Struct, frozen=True):
+    """The result of `Journal.run_rows`.
+
+    Attributes:
+        left: One entry for each unfinished row, including those of earlier calls.
+    """
+
+    left: tuple[LeftRow, ...]
+
+    @property
+    def exit_status(self) -> int:
+        """1 if a row needs an operator, 75 if a later run should finish the rest, and otherwise 0."""
+        if any(row.needs_operator for row in self.left):
+            return 1
+        return _TRY_AGAIN_LATER if self.left else 0
