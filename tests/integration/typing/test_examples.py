@@ -35,7 +35,7 @@ def examples(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     assert sorted(file.name for file in tmp_path.glob("*.py")) == ["shop.py", "web.py"]
     shutil.copytree(ROOT / "docs/examples/tickets", tmp_path, dirs_exist_ok=True)
     shutil.copy(ROOT / "docs/examples/payments.py", tmp_path / "example_payments.py")
-    for name in ("badges.py", "cron/newsletter.py"):
+    for name in ("badges.py", "cron/newsletter.py", "cron/payouts.py", "cron/sheet.py"):
         shutil.copy(ROOT / "docs/examples" / name, tmp_path)
     for name in SERVICES:
         shutil.copytree(ROOT / "docs/examples" / name, tmp_path / f"example_{name}")

@@ -22,9 +22,13 @@ class Row(NamedTuple):
     email: str
 
 
-def write_rows(rows: Iterable[Row]) -> None:
+def write_rows(rows: Iterable[Row], name: str = "payouts.csv") -> None:
     lines = [",".join(map(str, row)) for row in [Row._fields, *rows]]
-    Path("payouts.csv").write_text("\n".join([*lines, ""]), encoding="utf-8")
+    Path(name).write_text("\n".join([*lines, ""]), encoding="utf-8")
+
+
+def write_addresses(addresses: Iterable[str]) -> None:
+    Path("customers.csv").write_text("\n".join(["email", *addresses, ""]), encoding="utf-8")
 
 
 def shell(command: str) -> subprocess.CompletedProcess[str]:
@@ -35,6 +39,13 @@ def shell(command: str) -> subprocess.CompletedProcess[str]:
 
 def run_killable(command: str) -> subprocess.CompletedProcess[str]:
     return shell(f"echo $$ > pid; exec {command}")
+
+
+def outcome(command: str) -> tuple[int, list[str]]:
+    """Return a script's exit status, and the states of the rows that it has left."""
+    done = run_killable(command)
+    assert done.stderr == ""
+    return done.returncode, [line.partition(":")[0] for line in done.stdout.splitlines()]
 
 
 def kill_script() -> None:

@@ -1,19 +1,15 @@
 """Run the payout script against a bank and a mail server, and change its file between the runs."""
 
-import re
+import ast
+import os
+import shutil
 import signal
-from pathlib import Path
+import subprocess
+import sys
 
 import pytest
 
-from tests.integration.docs.cron.jobs import (
-    Row,
-    follow,
-    kill_script,
-    run_killable,
-    shell,
-    write_rows,
-)
+from tests.integration.docs.cron.jobs import Row, follow, kill_script, outcome, shell, write_rows
 from tests.integration.docs.cron.providers import Bank, MailServer, at_call, hang_up
 from tests.integration.docs.listings import apply_diffs
 from tests.integration.docs.pages import ROOT, edit, read_blocks, run_commands
@@ -21,12 +17,13 @@ from tests.support.platforms import needs_signals
 
 pytestmark = needs_signals
 
-BLOCKS = list(read_blocks(ROOT / "docs/start/scripts.md"))
+PAGE = ROOT / "docs/start/scripts.md"
+BLOCKS = list(read_blocks(PAGE))
 CREATE, CORRECT = [block for block in BLOCKS if block.language == "console"]
-REMEDIES, PROGRESS = [block.text for block in BLOCKS if block.language == "bash"]
-DISMISS, RESEND, ACCEPT, NOT_PERFORMED = REMEDIES.replace("\\\n", "").splitlines()
+[REMEDIES] = [block.text for block in BLOCKS if block.language == "bash"]
+ACCEPT, NOT_PERFORMED = REMEDIES.replace("\\\n", "").splitlines()
 SCRIPT = "python payouts.py payouts.csv"
-HEADER = "id,account,cents,email\n"
+ANN = Row("2030-01/ann", "DE01", 1200, "ann@example.com")
 BOB = Row("2030-01/bob", "DE02", 800, "bob@example.com")
 MORE = BOB._replace(cents=900)
 MOVED = BOB._replace(email="robert@example.com")
@@ -37,36 +34,109 @@ def _set_up(mail: MailServer, bank: Bank) -> None:
     run_commands(CREATE)
 
 
-def run(*rows: Row) -> tuple[int, list[str]]:
+def run(*rows: Row, option: str = "") -> tuple[int, list[str]]:
     """Return the script's exit status for a file with these rows, and the states of what it has left."""
     write_rows(rows)
-    done = run_killable(SCRIPT)
-    assert done.stderr == ""
-    return done.returncode, [line.partition(":")[0] for line in done.stdout.splitlines()]
+    return outcome(f"{SCRIPT} {option}")
 
 
-def dismiss_what_is_left() -> None:
-    [position] = re.findall(r"position (\d+)\)", shell(SCRIPT).stdout)
-    shell(DISMISS.replace("POSITION", position)).check_returncode()
-
-
-def test_rejected_row_is_paid_once_corrected_and_the_log_shows_each_effect(bank: Bank, mail: MailServer) -> None:
+def test_rejected_row_is_paid_once_corrected(bank: Bank, mail: MailServer) -> None:
     bank.answers["closed"] = 422
 
     follow(CORRECT)
 
-    assert bank.books() == [("2030-01/ann", "DE01", 1200), BOB[:3]]
-    assert mail.addresses() == ["ann@example.com", BOB.email]
-    assert len(shell(PROGRESS.replace("tail -f", "cat")).stdout.splitlines()) == 4
+    assert bank.books() == [ANN[:3], BOB[:3]]
+    assert mail.addresses() == [ANN.email, BOB.email]
+
+
+def test_script_has_at_most_35_lines_of_its_own_and_no_condition_for_giving_up() -> None:
+    """Imports and blank lines don't count, and neither do the definitions that read the file or call a provider."""
+    source = (ROOT / "docs/examples/cron/payouts.py").read_text(encoding="utf-8")
+    exempt = {"Data", "read_rows", "bank", "to_payout", "pay", "find_payout", "connect", "mail"}
+    lines = []
+    for node in ast.parse(source).body[1:]:
+        name = ast.unparse(node.targets[0]) if isinstance(node, ast.Assign) else getattr(node, "name", None)
+        if name not in exempt and not isinstance(node, ast.Import | ast.ImportFrom):
+            lines += filter(None, ast.get_source_segment(source, node).splitlines())
+
+    assert len(lines) <= 35
+    assert "give_up_if" not in source
+
+
+def test_terminal_shows_a_progress_bar(bank: Bank) -> None:
+    terminal = {"TTY_COMPATIBLE": "1", "FORCE_COLOR": "1", "TERM": "xterm", "PYTHONIOENCODING": "utf-8"}
+
+    output = subprocess.check_output([sys.executable, "payouts.py", "payouts.csv"], env=os.environ | terminal)
+
+    assert "━" * 20 in output.decode()
+    assert len(bank.paid) == 2
+
+
+@pytest.mark.parametrize("option, status", [("--preview", 0), ("--preview --remove", 0), ("--previw", 2)])
+def test_preview_or_mistyped_option_neither_pays_nor_stores(bank: Bank, option: str, status: int) -> None:
+    bank.answers[BOB.account] = 401
+    run(BOB)
+    bank.answers.clear()
+    write_rows([MORE, ANN])
+
+    assert shell(f"{SCRIPT} {option}").returncode == status
+
+    assert bank.paid == []
+    write_rows([BOB])
+    assert shell(f"{SCRIPT} --preview").stdout == "{'2030-01/bob': 'unfinished'}\n"
+
+
+def test_rest_of_a_wrong_file_is_never_paid_and_is_listed_until_it_is_removed(bank: Bank, mail: MailServer) -> None:
+    wrong = [Row(f"wrong-{number}", "DE09", 1, "eve@example.com") for number in range(3)]
+    write_rows(wrong, "wrong.csv")
+    bank.hook = at_call(1, "after", kill_script)
+    assert outcome("python payouts.py wrong.csv") == (-signal.SIGKILL, [])
+
+    assert run(BOB)[1] == ["missing"] * 3
+
+    assert outcome("python payouts.py wrong.csv --remove") == run(BOB) == (0, [])
+    assert (bank.books(), mail.addresses()) == ([BOB[:3], wrong[0][:3]], [BOB.email])
+
+
+def test_older_file_does_not_undo_a_correction(bank: Bank) -> None:
+    bank.answers[BOB.account] = 401
+    run(BOB)
+    shutil.copy2("payouts.csv", "older.csv")
+    run(MORE)
+    bank.answers.clear()
+
+    done = shell("python payouts.py older.csv")
+
+    assert (done.returncode, bank.paid) == (1, [])
+    assert "ValueError" in done.stderr
+
+
+def test_id_that_has_lost_its_zeros_is_not_paid_again(bank: Bank) -> None:
+    run(BOB._replace(id="000417"))
+    write_rows([BOB._replace(id="417")])
+
+    done = shell(SCRIPT)
+
+    assert (done.returncode, len(bank.paid)) == (1, 1)
+    assert "'000417'" in done.stderr
+
+
+def test_provider_with_keys_but_no_lookup_pays_once_after_a_kill(bank: Bank) -> None:
+    edit("payouts.py", "        reconcile=partial(find_payout, row.id),\n", "")
+    bank.hook = at_call(1, "after", kill_script)
+    assert run(BOB) == (-signal.SIGKILL, [])
+
+    assert run(BOB) == (0, [])
+    assert bank.books() == [BOB[:3]]
 
 
 def test_bank_that_remembers_rejections_only_pays_a_correction_with_the_suffix(bank: Bank) -> None:
     bank.answers["closed"], bank.stores_rejections = 422, True
     run(BOB._replace(account="closed"))
-    assert run(BOB) == (1, ["failed-permanently"])
+    assert run(BOB) == (1, ["rejected"])
 
     apply_diffs("start/scripts.md")
-    edit("payouts.py", "import csv\n", "import csv\nimport hashlib\n")
+    edit("payouts.py", "import logging\n", "import hashlib\nimport logging\n")
 
     assert run(MORE) == (0, [])
     assert bank.books() == [MORE[:3]]
@@ -74,8 +144,13 @@ def test_bank_that_remembers_rejections_only_pays_a_correction_with_the_suffix(b
 
 @pytest.mark.parametrize(
     "status, versions",
-    [(401, [BOB, MORE, BOB]), (422, [BOB, MORE, BOB]), (401, [BOB, MOVED, MORE])],
-    ids=["deferred and changed back", "rejected and changed back", "deferred with a new address and amount"],
+    [(401, [BOB, MORE, BOB]), (422, [BOB, MORE, BOB]), (401, [BOB, MOVED, MORE]), (422, [BOB, MOVED, MORE])],
+    ids=[
+        "deferred and changed back",
+        "rejected and changed back",
+        "deferred and edited twice",
+        "rejected and edited twice",
+    ],
 )
 def test_row_that_changes_while_it_fails_is_only_paid_as_it_ends_up(
     bank: Bank, mail: MailServer, versions: list[Row], status: int
@@ -90,37 +165,24 @@ def test_row_that_changes_while_it_fails_is_only_paid_as_it_ends_up(
     assert (bank.books(), mail.addresses()) == ([last[:3]], [last.email])
 
 
-def test_version_that_repeats_a_rejection_is_parked_until_it_is_dismissed(bank: Bank, mail: MailServer) -> None:
-    bank.answers[BOB.account] = 422
-    run(BOB)
-    run(MOVED)
-    corrected = MOVED._replace(account="DE03")
-    assert run(corrected) == (1, ["parked"])
-
-    dismiss_what_is_left()
-
-    assert run(corrected) == (0, [])
-    assert (bank.books(), mail.addresses()) == ([corrected[:3]], [corrected.email])
-
-
 @pytest.mark.parametrize("changed", [MORE, MOVED], ids=["amount", "address"])
-def test_change_of_a_finished_row_is_a_conflict_until_it_is_dismissed(
+def test_change_of_a_finished_row_is_reported_until_it_is_changed_back(
     bank: Bank, mail: MailServer, changed: Row
 ) -> None:
     run(BOB)
-    assert run(changed) == (1, ["conflict"])
+    assert run(changed) == (1, ["changed"])
 
-    dismiss_what_is_left()
-
-    assert run(changed) == run(BOB) == (0, [])
+    assert run(BOB) == (0, [])
     assert (bank.books(), mail.addresses()) == ([BOB[:3]], [BOB.email])
 
 
-def test_change_of_a_row_that_was_paid_just_before_a_kill_is_a_conflict(bank: Bank, mail: MailServer) -> None:
+def test_change_of_a_row_that_was_paid_just_before_a_kill_is_reported(bank: Bank, mail: MailServer) -> None:
     bank.hook = at_call(1, "after", kill_script)
     assert run(BOB) == (-signal.SIGKILL, [])
 
-    assert run(MORE) == (1, ["conflict"])
+    assert run(MORE) == (1, ["changed"])
+
+    assert run(BOB) == (0, [])
     assert (bank.books(), mail.addresses()) == ([BOB[:3]], [BOB.email])
 
 
@@ -135,39 +197,12 @@ def test_corrected_address_gets_the_statement_without_a_second_payout(
     assert (bank.books(), mail.addresses()) == ([BOB[:3]], [MOVED.email])
 
 
-def test_deferred_statement_is_still_sent_if_its_new_address_comes_with_a_conflict(
-    bank: Bank, mail: MailServer
-) -> None:
-    mail.answers[BOB.email] = "451 Try again later"
-    run(BOB)
-    mail.answers.clear()
-    changed = MOVED._replace(account="DE03")
-    assert run(changed) == (1, ["conflict"])
-
-    dismiss_what_is_left()
-
-    assert run(changed) == (0, [])
-    assert (bank.books(), mail.addresses()) == ([BOB[:3]], [BOB.email])
-
-
-def test_rejection_stays_listed_without_its_row_until_it_is_dismissed(bank: Bank) -> None:
+def test_rejection_stays_listed_without_its_row_until_it_is_removed(bank: Bank) -> None:
     bank.answers[BOB.account] = 422
-    assert run(BOB) == run() == (1, ["failed-permanently"])
+    assert run(BOB) == run() == (1, ["rejected"])
 
-    dismiss_what_is_left()
-
-    assert run(BOB) == (0, [])
-
-
-def test_rejected_row_is_paid_once_it_is_resent(bank: Bank, mail: MailServer) -> None:
-    bank.answers[BOB.account] = 403
-    run(BOB)
-    bank.answers.clear()
-
-    shell(RESEND).check_returncode()
-
-    assert run(BOB) == (0, [])
-    assert (bank.books(), mail.addresses()) == ([BOB[:3]], [BOB.email])
+    assert run(BOB, option="--remove") == run() == (0, [])
+    assert bank.paid == []
 
 
 @pytest.mark.parametrize("moment, remedy", [("before", NOT_PERFORMED), ("after", ACCEPT)], ids=["lost", "delivered"])
@@ -179,34 +214,3 @@ def test_uncertain_mail_is_delivered_once_after_it_is_resolved(mail: MailServer,
 
     assert run(BOB) == (0, [])
     assert mail.addresses() == [BOB.email]
-
-
-def test_file_that_is_saved_in_another_way_changes_nothing(bank: Bank) -> None:
-    run(BOB)
-    saved = '\ufeffemail, id, cents, account, note,\r\n\r\nbob@example.com ,"2030-01/bob",0800,DE02,new,\r\n,,,,,\r\n'
-    Path("payouts.csv").write_bytes(saved.encode())
-
-    assert shell(SCRIPT).returncode == 0
-    assert bank.books() == [BOB[:3]]
-
-
-@pytest.mark.parametrize(
-    "text, message",
-    [
-        ("", "the header must be"),
-        ("id;account;cents;email\n", "the header must be"),
-        (f"{HEADER}a,DE01,1,a@example.com\na,DE01,1,a@example.com\n", "the id is repeated"),
-        (f"{HEADER}a,DE01,1,a@example.com\nTotal,,1,\n", "the id or the account is empty"),
-        (f"{HEADER}a,DE01,1,a@example.com\nb,DE02,1,200,b@example.com\n", "expected 4 cells"),
-        (f"{HEADER}a,DE01,1,a@example.com\nb,DE02,12.00,b@example.com\n", "cents must be only digits"),
-    ],
-    ids=["empty", "semicolons", "duplicate", "total", "thousands", "decimal"],
-)
-def test_malformed_file_is_refused_before_anything_is_paid(bank: Bank, text: str, message: str) -> None:
-    Path("payouts.csv").write_text(text, encoding="utf-8")
-
-    done = shell(SCRIPT)
-
-    assert done.returncode == 1
-    assert done.stderr.startswith(f"payouts.csv: {message}")
-    assert bank.keys == {}

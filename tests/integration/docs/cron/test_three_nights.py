@@ -17,12 +17,11 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import partial
-from pathlib import Path
 
 import pytest
 
 import journal
-from tests.integration.docs.cron.jobs import Row, write_rows
+from tests.integration.docs.cron.jobs import Row, write_addresses, write_rows
 from tests.integration.docs.cron.providers import Bank, MailServer
 from tests.integration.docs.pages import COMMAND_SECONDS_MAX, edit
 from tests.support import cli
@@ -37,7 +36,7 @@ ROWS, KILLS = (300, 8) if os.environ.get("JOURNAL_TEST_FULL_SIZE") else (12, 1)
 SEED = int(os.environ.get("JOURNAL_TEST_SEED", "1"))
 NIGHTS = 3
 DAY_NANOSECONDS = 24 * 60 * 60 * 10**9
-ITEM = re.compile(r"^(?P<state>[\w-]+): \w+ (?P<key>.*?) in stream '(?P<stream>.*?)'", re.MULTILINE)
+ITEM = re.compile(r"^(?P<state>\w+): (?P<stream>\S+)\. [^(\n]*(?P<key>\(.*?\))?", re.MULTILINE)
 
 
 class Nights:
@@ -89,7 +88,7 @@ class Nights:
             if kind in addresses:
                 self.mail.answers[row.email] = addresses[kind]
         write_rows(self.rows.values())
-        Path("customers.txt").write_text("\n".join(issue), encoding="utf-8")
+        write_addresses(issue)
 
     @contextlib.contextmanager
     def running(self, arguments: list[str], count: int) -> Iterator[list[subprocess.Popen[str]]]:
@@ -147,8 +146,9 @@ class Nights:
             outputs = [run.communicate(timeout=COMMAND_SECONDS_MAX)[0] for run in runs]
         reports = []
         for run, output in zip(runs, outputs, strict=True):
-            assert run.returncode == (1 if "needs an operator" in output else 75 if output else 0), output
             reports.append(list(ITEM.finditer(output)))
+            needs_operator = any(item["state"] != "waiting" for item in reports[-1])
+            assert run.returncode == (1 if needs_operator else 75 if output else 0), output
             assert self.unfinished(arguments[0]) <= {item["stream"] for item in reports[-1]}
         return min(reports, key=len)
 
@@ -164,7 +164,9 @@ class Nights:
         assert not Counter(paid) - Counter(row[:3] for row in self.rows.values())
         assert not Counter(delivered) - Counter([*statements.values(), *news.values()])
         assert {name for name, statement in statements.items() if statement in delivered} <= {each[0] for each in paid}
-        wanted = statements if script == "payouts.py" else news
+        *_, latest = self.issues  # The newsletter drops the unsent mails of earlier issues.
+        current = {stream: message for stream, message in news.items() if stream.startswith(latest)}
+        wanted = statements if script == "payouts.py" else current
         return {stream for stream, message in wanted.items() if message not in delivered}
 
     def resolve_uncertain_mails(self, left: list[re.Match[str]], script: str) -> None:
@@ -186,7 +188,7 @@ def run_nights(nights: Nights, fail_over: Callable[[], None] | None = None) -> N
     for night in range(NIGHTS):
         nights.begin(night)
         nights.add_rows()
-        newsletter = ["newsletter.py", f"night-{night}"]
+        newsletter = ["newsletter.py", f"night-{night}", "customers.csv"]
         if night == 1 and fail_over:
             nights.interrupt(payouts, fail_over)
         for _ in range(KILLS):
@@ -202,15 +204,15 @@ def run_nights(nights: Nights, fail_over: Callable[[], None] | None = None) -> N
         nights.interrupt(payouts, at_bank=True)
 
     nights.begin(NIGHTS)
-    for arguments, hopeless in [(payouts, "gone"), (newsletter, "typo")]:
+    for arguments, hopeless, count in [(payouts, "gone", NIGHTS), (newsletter, "typo", 1)]:
         nights.resolve_uncertain_mails(left := nights.finish(arguments), arguments[0])
         if any(item["state"] == "uncertain" for item in left):
             left = nights.finish(arguments)
         rejected = nights.unfinished(arguments[0])
         assert sorted((item["stream"], item["state"]) for item in left) == [
-            (stream, "failed-permanently") for stream in sorted(rejected)
+            (stream, "rejected") for stream in sorted(rejected)
         ]
-        assert len(rejected) == NIGHTS * max(ROWS // 50, 1)
+        assert len(rejected) == count * max(ROWS // 50, 1)
         assert all(hopeless in stream for stream in rejected)
         assert cli.run("store", "verify", nights.locations[arguments[0]]).exit_code == 0
     assert nights.counts["killed"] >= NIGHTS
