@@ -68,7 +68,8 @@ class LeftRow(msgspec.Struct, frozen=True):
     def __str__(self) -> str:
         details = ": ".join(" ".join(str(each).split()) for each in (self.key, self.error) if each)
         remedy = _REMEDIES[self.state].format(position=self.position)
-        return f"{self.state}: {self.id}. {remedy}. {details}".strip()
+        name = self.id if self.id.isprintable() else repr(self.id)
+        return f"{self.state}: {name}. {remedy}. {details}".strip()
 
 
 class RowReport(msgspec.Struct, frozen=True):
