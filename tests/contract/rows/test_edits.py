@@ -1,0 +1,203 @@
+"""A row's new version replaces whatever the older ones haven't done, and a removal drops it."""
+
+import pytest
+
+from journal import Accepted, NotPerformed
+from tests.contract.rows.scripts import BY, DEFERRED, file_of, payout, states
+
+OLD, NEW = "old@example.com", "new@example.com"
+
+
+def test_key_with_the_version_runs_after_each_change_even_back_to_an_old_value(sync):
+    for data in (1, 1, 2, 1, 1, None, None, 1):
+        assert sync.left({"a": data}) == {}
+
+    assert sync.pushed == [("a", 1), ("a", 2), ("a", 1), ("a", None), ("a", 1)]
+
+
+def test_version_stays_the_same_until_the_row_changes(sync):
+    sync.fail({"a": 1}, "before", ("push", "a"))
+    sync.reopen()
+
+    assert sync.left({"b": 2, "a": 1}) == {}
+    assert len({row.version for row in sync.seen if row.id == "a"}) == 1
+
+
+def test_edit_outside_the_request_of_a_finished_row_sends_nothing(payouts):
+    payouts.run(file_of("a"))
+
+    assert payouts.left({"a": payout(email=NEW) | {"note": "a new column"}}) == {}
+    assert payouts.requests == [("pay", "a"), ("mail", "a")]
+
+
+def test_edit_replaces_a_payout_that_was_deferred(payouts):
+    payouts.fail(file_of("a"), "before", ("pay", "a"))
+
+    assert payouts.left({"a": payout(5, email=NEW)}) == {}
+    assert (payouts.paid, payouts.mailed) == ([("a", 5)], [("a", NEW)])
+
+
+def test_edit_redirects_a_deferred_mail_without_paying_again(payouts):
+    payouts.fail(file_of("a"), "before", ("mail", "a"))
+
+    assert payouts.left({"a": payout(email=NEW)}) == {}
+    assert (payouts.paid, payouts.mailed) == ([("a", 100)], [("a", NEW)])
+
+
+def test_versions_that_were_replaced_before_they_were_sent_are_passed(sync):
+    for data in (1, 2, 3):
+        assert states(sync.fail({"a": data}, "before", ("push", "a"))) == {"a": "waiting"}
+
+    assert (sync.left({"a": 4}), sync.pushed) == ({}, [("a", 4)])
+
+
+def test_version_that_never_had_a_turn_is_passed(payouts):
+    payouts.kill(file_of("ab"), "after", ("pay", "a"))
+
+    assert payouts.left(file_of("a") | file_of("b", 5)) == {}
+    assert payouts.paid == [("a", 100), ("b", 5)]
+
+
+def test_any_edit_retries_a_rejection_once(payouts):
+    payouts.run({"a": payout(account="closed")})
+    edited = {"a": payout(account="closed", email=NEW)}
+
+    assert payouts.left(edited) == payouts.left(edited) == {"a": "rejected"}
+    assert payouts.requests == [("pay", "a")] * 2
+
+
+def test_rejected_version_with_its_own_key_is_no_longer_listed_after_an_edit(sync):
+    sync.run({"a": "bad"})
+
+    assert (sync.left({"a": 1}), sync.pushed) == ({}, [("a", 1)])
+    assert not sync.j.admin.status().needs_operator
+
+
+# An attempt that may have happened
+
+
+@pytest.mark.parametrize("when", ["before", "after"])
+@pytest.mark.parametrize("bank_has", ["keys", "lookup"])
+def test_interrupted_payout_carries_on_if_only_the_email_is_corrected(payouts, bank_has, when):
+    payouts.bank_has = bank_has
+    payouts.kill(file_of("a"), when, ("pay", "a"))
+
+    assert payouts.left({"a": payout(email=NEW)}) == {}
+    assert (payouts.paid, payouts.mailed) == ([("a", 100)], [("a", NEW)])
+
+
+@pytest.mark.parametrize("when", ["before", "after"])
+def test_payout_that_timed_out_carries_on_through_several_corrections_of_the_email(payouts, when):
+    payouts.bank_has = "keys"
+    for email in (OLD, "typo@example.com"):
+        assert states(payouts.fail({"a": payout(email=email)}, when, ("pay", "a"), TimeoutError)) == {"a": "waiting"}
+
+    assert payouts.left({"a": payout(email=NEW)}) == {}
+    assert (payouts.paid, payouts.mailed) == ([("a", 100)], [("a", NEW)])
+
+
+@pytest.mark.parametrize(
+    "when, left, paid", [("before", {}, [("a", 5)]), ("after", {"a": "changed"}, [("a", 100)])], ids=["lost", "arrived"]
+)
+def test_interrupted_payout_is_looked_up_before_a_new_amount_is_paid(payouts, when, left, paid):
+    payouts.kill(file_of("a"), when, ("pay", "a"))
+
+    assert (payouts.left(file_of("a", 5)), payouts.paid) == (left, paid)
+
+
+@pytest.mark.parametrize("bank_has", ["keys", "nothing"])
+def test_interrupted_payout_without_a_lookup_blocks_a_new_amount_until_it_is_resolved(payouts, bank_has):
+    payouts.bank_has = bank_has
+    payouts.kill(file_of("a"), "before", ("pay", "a"))
+
+    assert (payouts.left(file_of("a", 5)), payouts.requests) == ({"a": "uncertain"}, [("pay", "a")])
+
+    payouts.j.admin.resolve(("pay", "a"), NotPerformed("not in the statement"), **BY)
+    assert (payouts.left(file_of("a", 5)), payouts.paid) == ({}, [("a", 5)])
+
+
+@pytest.mark.parametrize("when, pushed", [("before", [2]), ("after", [1, 2])])
+def test_interrupted_push_is_not_repeated_once_it_is_outdated(sync, when, pushed):
+    sync.kill({"a": 1}, when, ("push", "a"))
+
+    assert sync.left({"a": 2}) == {}
+    assert ([data for _, data in sync.pushed], len(sync.requests)) == (pushed, 2)
+
+
+def test_edit_does_not_resend_a_mail_that_may_have_gone_out(payouts):
+    payouts.kill(file_of("a"), "after", ("mail", "a"))
+    edited = {"a": payout(email=NEW)}
+
+    assert payouts.left(edited) == {"a": "uncertain"}
+
+    payouts.j.admin.resolve(("mail", "a"), Accepted("mail"), **BY)
+    assert (payouts.left(edited), payouts.mailed) == ({}, [("a", OLD)])
+
+
+# Removals
+
+
+@pytest.mark.parametrize("account", ["open", "closed"], ids=["deferred", "rejected"])
+def test_removal_drops_what_has_not_happened(payouts, account):
+    payouts.before["pay", "a"] = DEFERRED if account == "open" else None
+    payouts.run({"a": payout(account=account)})
+    payouts.before.clear()
+
+    assert payouts.left({"a": None}) == payouts.left({}) == {}
+    assert (payouts.requests, payouts.seen[-1].data) == ([("pay", "a")], None)
+    assert not payouts.j.admin.status().needs_operator
+
+
+@pytest.mark.parametrize("when, paid", [("before", []), ("after", [("a", 100)])])
+def test_removal_looks_up_an_interrupted_payout_and_sends_nothing(payouts, when, paid):
+    payouts.kill(file_of("a"), when, ("pay", "a"))
+
+    assert payouts.left({"a": None}) == {}
+    assert (payouts.paid, payouts.lookups, payouts.requests) == (paid, ["a"], [("pay", "a")])
+
+
+@pytest.mark.parametrize("bank_has", ["keys", "nothing"])
+def test_removal_does_not_hide_a_payout_that_may_have_happened(payouts, bank_has):
+    payouts.bank_has = bank_has
+    payouts.kill(file_of("a"), "after", ("pay", "a"))
+
+    assert payouts.left({"a": None}) == {"a": "uncertain"}
+
+    payouts.j.admin.resolve(("pay", "a"), Accepted("pay"), **BY)
+    assert (payouts.left({"a": None}), payouts.requests) == ({}, [("pay", "a")])
+
+
+@pytest.mark.parametrize("action", ["pay", "mail"])
+def test_row_that_returns_after_its_removal_only_gets_what_was_dropped(payouts, action):
+    payouts.fail(file_of("a"), "before", (action, "a"))
+    payouts.run({"a": None})
+
+    assert payouts.left(file_of("a")) == {}
+    assert (payouts.paid, payouts.mailed) == ([("a", 100)], [("a", OLD)])
+
+
+def test_removal_of_an_unknown_row_does_nothing(sync):
+    assert sync.left({"a": 1, "b": None}) == sync.left({"c": None}) == {}
+    assert (sync.pushed, list(sync.j.streams())) == ([("a", 1)], ["a"])
+
+
+def test_absent_row_is_not_removed_by_default(sync):
+    sync.run({"a": 1, "b": 1})
+
+    assert (sync.left({"a": 1}), sync.pushed) == ({}, [("a", 1), ("b", 1)])
+
+
+def test_remove_missing_only_counts_the_new_removals_of_absent_rows(sync):
+    sync.run(dict.fromkeys("abcde", 1))
+    sync.pushed.clear()
+
+    assert sync.left(dict.fromkeys("abcd", 1), remove_missing=1) == {}
+    assert sync.left({"a": 1, "b": None, "c": None}, remove_missing=1) == {}
+    assert sorted(sync.pushed) == [(each, None) for each in "bcde"]
+
+
+def test_remove_missing_finishes_a_removal_that_was_deferred(sync):
+    sync.run({"a": 1, "b": 1})
+
+    assert states(sync.fail({"a": 1}, "before", ("push", "b"), remove_missing=1)) == {"b": "waiting"}
+    assert (sync.left({"a": 1}, remove_missing=1), sync.pushed[2:]) == ({}, [("b", None)])
