@@ -1,0 +1,33 @@
+"""Round trips of `run_rows` and `preview_rows` on PostgreSQL, for a list that has hardly changed."""
+
+import journal
+from journal import Intent
+
+SHORT, LONG = 50, 550
+
+
+def push(row):
+    return [Intent(("push", row.id, row.version), str)] if row.id == "edited" else []
+
+
+def test_unchanged_rows_are_read_in_batches(postgres_url, counts):
+    def count_trips(size):
+        """Return the trips of a preview and a run with one edit. Half of the unchanged rows have two versions."""
+        rows = {f"row-{number}": number % 2 for number in range(size)}
+        with journal.open(postgres_url, create=True) as j:
+            j.run_rows("crm", dict.fromkeys(rows, 0) | {"edited": 0}, intents=push)
+            j.run_rows("crm", rows, intents=push)
+        rows["edited"] = 1
+        with journal.open(postgres_url) as j:  # Under cron, no night inherits a cache.
+            counts.clear()
+            assert j.preview_rows("crm", rows) == {"edited": "edited"}
+            preview_trips = counts.pop("trips")
+        with journal.open(postgres_url) as j:
+            counts.clear()
+            assert j.run_rows("crm", rows, intents=push, remove_missing=10).left == ()
+            return preview_trips, counts["trips"]
+
+    short, long = count_trips(SHORT), count_trips(LONG)
+
+    for short_trips, long_trips in zip(short, long, strict=True):
+        assert 0 < long_trips <= short_trips + (LONG - SHORT) / 50
