@@ -92,8 +92,8 @@ def compare(schema: Schema, given: GivenRows, reader: storage.Reader) -> Compari
     """Return what a call has to store. Raise `ValueError` if its rows look like a mistake."""
     # Read the rows before the cursors. An overlapping first call creates its cursor before it stores any.
     stored = {row.key[1:].decode(): row for row in storage.checked(storage.scan_all(reader, tables.STREAMS))}
-    names = [cursor.name for cursor in cursors.read_cursors(reader)]
-    if given.name not in names and (names or stored):
+    kinds = {cursor.name: cursor.kind for cursor in cursors.read_cursors(reader)}
+    if kinds.get(given.name) not in cursors.CALLED_KINDS and (kinds or stored):
         raise ValueError(
             f"this journal is in use, but has no list called {given.name!r}. Check the name and the journal's "
             "location. If this is a new list, give it a journal of its own."
@@ -172,9 +172,10 @@ def store(ctx: Context, hooks: Hooks, given: GivenRows) -> Steps[dict[str, str]]
     read = Read(partial(compare, hooks.schema, given), is_long=True)
     comparison = yield from read
     # After a crash, rows without a cursor would look like the streams of a service, and the next call would refuse.
-    if (yield from Read(partial(cursors.read_row, name=given.name))) is None:
-        with contextlib.suppress(RoundAbortedError):  # An overlapping call has created it.
-            yield from SharedCursor(ctx, given.name, None).create(0)
+    cursor = SharedCursor(ctx, given.name, None, kind=cursors.ROWS_KIND)
+    with contextlib.suppress(RoundAbortedError):  # An overlapping call has written it.
+        if not (yield from cursor.load(must_exist=False)):
+            yield from cursor.create(0)
     metadata = encode_metadata(None if given.as_of is None else {_AS_OF: str(given.as_of)}, ctx.tracing)
     while True:
         try:

@@ -127,8 +127,8 @@ class RowGate:
             return _MISSING
         if latest.sequence == 1:
             return None
-        read = Read(partial(find_held, self._ctx, self._name, latest.stream, latest.position), is_long=True)
-        return _HELD if (yield from read) else None
+        find = partial(find_held, self._ctx.action_indexes, self._name, latest.stream, latest.position)
+        return _HELD if (yield from Read(find, is_long=True)) else None
 
     def _is_carried_on(self, outdated: Committed, call: EffectCall) -> Steps[bool]:
         """Return whether the next effect of the row's latest version is the same request as an outdated one's."""

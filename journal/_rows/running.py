@@ -8,18 +8,16 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from journal._base.format.records import ACCEPTED, ActionRow
 from journal._base.primitives.requests import Context, Read, Steps
 from journal._base.primitives.validation import check_function, is_coroutine_function
 from journal._base.storage import Reader
 from journal._engine.consumers import recover_entry
 from journal._engine.consumers.recover import check_intents
 from journal._engine.consumers.repairs import cursor_actions, resolutions
-from journal._engine.effects import ledger
 from journal._engine.log import cursors, reading
 from journal._engine.log.hooks import Hooks
 from journal._ops.reports import leftovers
-from journal._ops.reports.rows import describe_rows, is_hold
+from journal._ops.reports.rows import describe_rows, is_hold, is_retried
 from journal._rows import changes
 from journal._rows.changes import GivenRows
 from journal._rows.gate import RowGate
@@ -61,7 +59,7 @@ def run(
         pending = {each.stream for each in left if each.state not in ("failed-permanently", "parked")}
         gate.on_turn = _start_progress(on_progress, pending.intersection(gate.versions))
     settled = yield from recover
-    rows = yield from Read(partial(describe_rows, ctx, name, settled.left), is_long=True)
+    rows = yield from Read(partial(describe_rows, ctx.action_indexes, name, settled.left), is_long=True)
     return RowReport(tuple(_for_call(row, gate.versions, stored_through) for row in rows))
 
 
@@ -120,17 +118,9 @@ def _choose_retries(ctx: Context, name: str, reader: Reader) -> cursor_actions.C
         replace(parked[position], action="retry", at=ctx.now(), actor="run_rows", error=None)
         for position, event in resolutions.readable_events(reader, None, parked)
         if not is_hold(parked[position])
-        and (event.sequence < reading.sequence(reader, event.stream) or _can_go_on(parked[position], reader))
+        and (event.sequence < reading.sequence(reader, event.stream) or is_retried(parked[position], reader))
     ]
     return (*retries, row) if retries and row else None
-
-
-def _can_go_on(last: ActionRow, reader: Reader) -> bool:
-    """Return whether a version was only parked by `recover`, or because its rejected effect was done by hand."""
-    state = ledger.read_effect(reader, last.key) if last.key else None
-    if state is None:
-        return False
-    return state.record.phase is ACCEPTED or not cursor_actions.is_resolution(last)
 
 
 def _for_call(row: LeftRow, versions: Mapping[str, str], stored_through: int) -> LeftRow:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from journal._engine.log.cursors import EFFECT_KINDS, READ_MODEL_KINDS
+from journal._engine.log.cursors import EFFECT_KINDS, READ_MODEL_KINDS, ROWS_KIND
 from journal._ops.reports.consequences import Consequence
 from journal._ops.reports.effect_states import UNHANDLED_STATES, state_of
 from journal._ops.reports.permanent_failures import REPLAY_WARNING, ConsumedEvent
@@ -23,9 +23,11 @@ class Choice(NamedTuple):
 def for_consumer(cursor: CursorStatus) -> dict[str, bool]:
     """Return which of the commands that don't depend on a problem apply to a cursor."""
     runs_effects = cursor.kind in EFFECT_KINDS
+    is_list = cursor.kind == ROWS_KIND  # Its problems have all the remedies for its rows.
     return {
         "pause": runs_effects,
-        "repair": runs_effects,
+        "repair": runs_effects and not is_list,
+        "change": not is_list,
         "move": cursor.kind not in READ_MODEL_KINDS,
         "delete": not cursor.is_running,
     }
@@ -33,7 +35,9 @@ def for_consumer(cursor: CursorStatus) -> dict[str, bool]:
 
 def can_dismiss(effect: EffectDetail, event: ConsumedEvent | None) -> bool:
     """Return whether an effect has failed permanently, and its event still waits for a decision."""
-    return state_of(effect) in UNHANDLED_STATES and event is not None and event.state not in ("dismissed", "gone")
+    if event is None or event.is_row:  # Dismissing a row would also stop its correction.
+        return False
+    return state_of(effect) in UNHANDLED_STATES and event.state not in ("dismissed", "gone")
 
 
 def effect_choices(

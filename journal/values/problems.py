@@ -53,6 +53,10 @@ class Problem(msgspec.Struct, _Response, frozen=True, repr_omit_defaults=True):
             - `overdue`: the event has been waiting behind a failure for a week.
             - `parked`, `queued`, `retry-failed`: an operator has parked the event, and may have asked for its retry.
 
+            A list of `run_rows` has one problem for each `LeftRow.state` among its unfinished rows. Their reasons are
+            `waiting`, `withheld` (for missing rows), `permanent-failure` (rejected), `conflict` (changed), `uncertain`,
+            `parked` and `error` (stuck).
+
             The other problems concern:
 
             - Effects: `uncertain-effect`, `continued-effect`, `hung-effect`, `duplicate-effect`, `permanent-failure`,

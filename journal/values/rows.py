@@ -11,15 +11,16 @@ from recovery.intents import Key
 RowPlan = Literal["new", "edited", "removed", "unfinished", "missing"]
 RowState = Literal["waiting", "missing", "rejected", "changed", "uncertain", "parked", "stuck"]
 
-_REMEDIES: Final[dict[RowState, str]] = {
+REMEDIES: Final[dict[RowState, str]] = {
     "waiting": "Run the script again later",
     "missing": "Give the row again if you want it, and otherwise remove it",
     "rejected": "Correct the row",
     "changed": "Change the row back, because it was already sent",
     "uncertain": "Check the provider's records, and then run `journal resolve`",
-    "parked": "If it was done by hand, run `journal dismiss --stream`. Otherwise, `journal retry` position {position}",
+    "parked": "If it was done by hand, dismiss it, and otherwise retry it",
     "stuck": "Fix the cause",
 }
+"""What to do about each state. The report, `journal status` and the pages all show these words."""
 _TRY_AGAIN_LATER: Final = 75
 """The exit status `EX_TEMPFAIL`, which `os` doesn't define on every platform."""
 
@@ -67,7 +68,9 @@ class LeftRow(msgspec.Struct, frozen=True):
 
     def __str__(self) -> str:
         details = ": ".join(" ".join(str(each).split()) for each in (self.key, self.error) if each)
-        remedy = _REMEDIES[self.state].format(position=self.position)
+        remedy = REMEDIES[self.state]
+        if self.state == "parked":
+            remedy += " (`journal status` shows the commands)"
         name = self.id if self.id.isprintable() else repr(self.id)
         return f"{self.state}: {name}. {remedy}. {details}".strip()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Iterable
 from functools import cached_property
 from itertools import islice
@@ -76,7 +77,7 @@ class CursorFacts:
         self.effects = [state.record for state in survey.unsettled]
         self.is_running = owner is not None
         self.worker = owner.process if owner else None
-        self.has_retry_loop = row.kind not in (None, cursors.RECOVER_KIND)
+        self.has_retry_loop = row.kind not in (None, *cursors.CALLED_KINDS)
         self.listing = read_listing(self.store, name, row.revision, survey.indexes)
         self.parked = cursor_actions.read_parked(self.store, self.listing.parked)
         self.pause = survey.indexes[name].pause
@@ -102,6 +103,12 @@ class CursorFacts:
     def after_poll(self) -> Committed | None:
         """The first unread event behind the one at which the whole cursor has stopped to poll."""
         return self._next_event(max(self.poll.position, self.row.last_read))[0] if self.poll else None
+
+    def with_limit(self, limit: int) -> CursorFacts:
+        """Return the same facts, but select another number of events."""
+        facts = copy.copy(self)
+        facts.selection = Selection(self.selection.stream, limit)
+        return facts
 
     def problem(self, reason: str, summary: str, event: Committed | None = None, **fields: Any) -> Problem:
         """Return a problem of this cursor, which may concern an event."""

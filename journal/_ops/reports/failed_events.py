@@ -98,7 +98,7 @@ def _own_failure(facts: CursorFacts) -> Iterator[FailedEvent]:
 def _is_stuck(facts: CursorFacts, failure: records.ConsumerFailure, event: Committed | None) -> bool:
     """Return whether the failure that stops a whole cursor has gone on for too long."""
     entry = next((each for each in facts.effects if each.key == failure.key), None)
-    if event is not None and facts.failure and facts.row.kind == cursors.RECOVER_KIND:
+    if event is not None and facts.failure and facts.row.kind in cursors.CALLED_KINDS:
         return _is_recovery_stuck(facts, failure, event, entry)
     if failure.is_stuck or not facts.has_retry_loop:
         return failure.is_stuck

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import contextlib
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
+from functools import partial
 from itertools import islice
 from operator import attrgetter
 from typing import Final, Literal, NamedTuple
@@ -17,6 +18,7 @@ from journal._base.format.records import FAILED, ActionRow, StoredEffectEvent
 from journal._engine.consumers.progress import deferred
 from journal._engine.consumers.repairs import cursor_actions, resolutions
 from journal._engine.effects import ledger
+from journal._engine.log.cursors import ROWS_KIND
 from journal._engine.log.streams import read_stream
 from journal.errors import CorruptRecordError, Key
 from journal.values import EffectEvent
@@ -48,12 +50,14 @@ class ConsumedEvent(msgspec.Struct, frozen=True):
             `journal retry`, "passed" if it counts as finished, "dismissed" if an operator chose that, or "gone" if the
             consumer can no longer read it.
         later_events: The number of events that were appended to its stream after it.
+        is_row: Whether it is a version of a row, so that the row's state decides what to do about it.
     """
 
     consumer: str
     position: int
     state: Literal["unread", "queued", "parked", "dismissed", "passed", "gone"]
     later_events: int = 0
+    is_row: bool = False
 
 
 class Failures(NamedTuple):
@@ -71,6 +75,10 @@ class Failures(NamedTuple):
         """Return one consumer's failures, including those in doubt."""
         own = [state for state in self.of_consumers + self.in_doubt if state.record.consumer == consumer]
         return [ledger.event_of(state) for state in sorted(own, key=attrgetter("position"), reverse=True)]
+
+    def without(self, consumers: Container[str]) -> Failures:
+        """Leave out the failures of some consumers."""
+        return Failures(*([state for state in states if state.record.consumer not in consumers] for states in self))
 
 
 def find_failures(reader: storage.Reader, indexes: cursor_actions.Indexes, failed_max: int | None = None) -> Failures:
@@ -149,12 +157,12 @@ def _consumed_event(reader: storage.Reader, key: Key, indexes: cursor_actions.In
     if event is None:
         return ConsumedEvent(name, position, "gone")
     later_events = read_stream(reader, event.stream)[1] - event.sequence
+    consumed = partial(ConsumedEvent, name, position, later_events=later_events, is_row=row.kind == ROWS_KIND)
     if last := cursor_actions.read_last(reader, name, position, indexes):
         if last.action == "dismiss":
-            return ConsumedEvent(name, position, "dismissed", later_events)
-        return ConsumedEvent(name, position, "queued" if last.action == "retry" else "parked", later_events)
-    has_passed = deferred.has_passed(reader, name, row, position)
-    return ConsumedEvent(name, position, "passed" if has_passed else "unread", later_events)
+            return consumed("dismissed")
+        return consumed("queued" if last.action == "retry" else "parked")
+    return consumed("passed" if deferred.has_passed(reader, name, row, position) else "unread")
 
 
 def event_position(reader: storage.Reader, key: Key) -> int:

@@ -83,7 +83,9 @@ def _for_effect(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:
             yield to_retire(f"{state.record.owner:016x}")
         case "dismissed":
             yield to_resolve(state, "accepted", "If it has happened, even by hand")
-            yield from _to_revive(facts, state)
+            other = state.record.consumer
+            purpose = f"To send it after all, along with the event's other effects in {other!r}"
+            yield from to_revive(facts, other, state.record.event_position, purpose)
         case _:
             yield to_show(problem.key)
 
@@ -111,13 +113,12 @@ def to_retire(owner: str) -> Remedy:
     return Remedy("retire_owner", purpose, {"owner": owner}, "its process has ended")
 
 
-def _to_revive(facts: CursorFacts, state: ledger.State) -> Iterator[Remedy]:
-    """Offer to retry an effect's event in the other consumer, which has dismissed it."""
-    store, name, position = facts.store, state.record.consumer, state.record.event_position
+def to_revive(facts: CursorFacts, name: str, position: int, purpose: str) -> Iterator[Remedy]:
+    """Offer to retry an event that was parked or dismissed, perhaps in another consumer."""
+    store = facts.store
     row = cursors.read_row(store, name)
     last = cursor_actions.read_last(store, name, position, facts.survey.indexes)
     if row and last and _is_accepted(partial(checks.check_retry, store, name, row, last)):
-        purpose = f"To send it after all, along with the event's other effects in {name!r}"
         yield Remedy("retry_consumer", purpose, {"name": name, "position": position}, "still needed")
 
 

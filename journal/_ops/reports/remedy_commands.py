@@ -42,7 +42,7 @@ _COMMANDS: Final[dict[str, tuple[str, dict[str, str]]]] = {
     ),
     "describe_effect": ("show {path}", {"key": "{quoted}"}),
     "effects": ("effects {path}", {}),
-    "resolve": ("resolve {path}", {"key": "{quoted}", "expected_position": _AT}),
+    "resolve": ("resolve {path}", {"key": "{quoted}", "expected_position": _AT, "resend": "--resend"}),
     "resolve_group": ("resolve {path}", _GROUP),
     "acknowledge": ("effects acknowledge {path}", {"key": "{quoted}", "expected_position": _AT}),
     "acknowledge_lost": ("effects acknowledge {path} --lost", {}),

@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from journal._base.codec.keys import encode_key
 from journal._base.format.packing import digest
 from journal._base.format.records import ACCEPTED, PARK_ACTION, UNCERTAIN, VIA_RESOLVE, ActionRow
-from journal._base.primitives.requests import Context
 from journal._base.storage import Reader
 from journal._engine.consumers.progress.failures import WITHHELD
 from journal._engine.consumers.repairs import cursor_actions
+from journal._engine.consumers.repairs.cursor_actions import Indexes
 from journal._engine.effects import ledger
 from journal._engine.log import reading
 from journal.values.rows import LeftRow, RowState
@@ -23,6 +23,7 @@ _STATES: Final[dict[str, RowState]] = {
     "failed-permanently": "rejected",
     "uncertain": "uncertain",
     "failed-permanently-in-doubt": "uncertain",
+    "proof-rejected": "uncertain",  # It has happened, but only a resolution can record that.
     "parked": "parked",
     WITHHELD: "missing",
     "at-limit": "waiting",
@@ -30,15 +31,15 @@ _STATES: Final[dict[str, RowState]] = {
 }
 
 
-def describe_rows(ctx: Context, name: str, left: Iterable[Leftover], reader: Reader) -> list[LeftRow]:
+def describe_rows(indexes: Indexes, name: str, left: Iterable[Leftover], reader: Reader) -> list[LeftRow]:
     """Describe each row by its first entry that needs an operator, or else by its first entry."""
     chosen: dict[str | int, Leftover] = {}
     for item in sorted(left, key=lambda each: (not each.needs_operator, each.position, each.state == "parked")):
         chosen.setdefault(item.stream or item.position, item)  # An erased row has no stream.
-    return [_describe(ctx, name, item, reader) for item in chosen.values()]
+    return [_describe(indexes, name, item, reader) for item in chosen.values()]
 
 
-def _describe(ctx: Context, name: str, item: Leftover, reader: Reader) -> LeftRow:
+def _describe(indexes: Indexes, name: str, item: Leftover, reader: Reader) -> LeftRow:
     state = _STATES.get(item.state, "stuck" if item.needs_operator else "waiting")
     row = LeftRow(item.stream, state, item.key, item.error, item.position, item.needs_operator)
     effect = ledger.read_effect(reader, encode_key(item.key)) if item.key else None
@@ -48,14 +49,17 @@ def _describe(ctx: Context, name: str, item: Leftover, reader: Reader) -> LeftRo
             return replace(row, state="changed", error="it was already sent with the data of an earlier version")
         if effect.record.phase is UNCERTAIN and effect.record.via is not VIA_RESOLVE and state != "parked":
             return replace(row, state="uncertain")
-    if item.state in ("conflict", WITHHELD) and (held := find_held(ctx, name, item.stream, item.position, reader)):
+    if item.state in ("conflict", WITHHELD) and (held := find_held(indexes, name, item.stream, item.position, reader)):
         return replace(row, state="parked", error="an operator has stopped an earlier version", position=held)
+    last = cursor_actions.read_last(reader, name, item.position, indexes) if state == "parked" else None
+    if last is not None and not is_hold(last) and is_retried(last, reader):
+        return replace(row, state="waiting", needs_operator=False)
     return replace(row, error=None) if state == "missing" else row
 
 
-def find_held(ctx: Context, name: str, row_id: str, before: int, reader: Reader) -> int:
+def find_held(indexes: Indexes, name: str, row_id: str, before: int, reader: Reader) -> int:
     """Return the position of an earlier version of a row that an operator has parked or dismissed, or 0."""
-    index = cursor_actions.read_index(reader, name, ctx.action_indexes)
+    index = cursor_actions.read_index(reader, name, indexes)
     if not index.passed:
         return 0
     earlier = (each.position for each in reading.envelopes(reader, row_id, 0) if each.position < before)
@@ -67,3 +71,11 @@ def is_hold(last: ActionRow) -> bool:
     """Return whether an operator has stopped a version. A resolution or `recover` may have parked it instead."""
     is_parked = last.action == PARK_ACTION and last.actor != "recover" and not cursor_actions.is_resolution(last)
     return is_parked or last.action == "dismiss"
+
+
+def is_retried(last: ActionRow, reader: Reader) -> bool:
+    """Return whether a version was only parked by `recover`, or because its rejected effect was done by hand."""
+    state = ledger.read_effect(reader, last.key) if last.key else None
+    if state is None:
+        return False
+    return state.record.phase is ACCEPTED or not cursor_actions.is_resolution(last)

@@ -53,18 +53,21 @@ class Runs(NamedTuple):
     unwanted: list[str]
 
 
-def runs_of_failures(reader: storage.Reader, cursors: list[CursorStatus], continued: list[ledger.State]) -> Runs:
+def runs_of_failures(
+    reader: storage.Reader, cursors: list[CursorStatus], continued: list[ledger.State], lists: Collection[str]
+) -> Runs:
     """Return the kinds of effect for `Status.failed_in_a_row` and `Status.unwanted_in_a_row`.
 
-    All consumers count together, so one tenant's dead endpoint is left out.
+    All consumers count together, so one tenant's dead endpoint is left out. So are the cursors in `lists`, because
+    removing or correcting a row gives up its effects, and the alarm would outlast the rows that it was about.
     """
     recent = _read_recent(reader, len(continued))
     recent_start = recent[0].position if recent else reader.head() + 1
     older = sorted((state for state in continued if state.position < recent_start), key=attrgetter("position"))
 
-    failed = _long_runs(_current_runs(older + recent, _is_failure), cursors)
+    failed = _long_runs(_current_runs(older + recent, _is_failure), cursors, lists)
     failed = _without_interrupted(reader, failed, recent_start)
-    unwanted = _long_runs(_current_runs(recent, _was_never_wanted), cursors)
+    unwanted = _long_runs(_current_runs(recent, _was_never_wanted), cursors, lists)
     latest_errors = {name: _error_of(reader, failed[name][-1]) for name in _most_specific(failed)}
     return Runs(latest_errors, _most_specific(unwanted))
 
@@ -98,13 +101,14 @@ def _error_of(reader: storage.Reader, failure: ledger.State) -> str:
     return failure.record.error or ""
 
 
-def _long_runs(runs: dict[str, _Run], cursors: list[CursorStatus]) -> dict[str, _Run]:
+def _long_runs(runs: dict[str, _Run], cursors: list[CursorStatus], lists: Collection[str]) -> dict[str, _Run]:
     """Return the last ten failures of each run that has so many, unless an operator has dismissed one since."""
     long_runs = {name: run[-_RUN_MIN:] for name, run in runs.items() if len(run) >= _RUN_MIN}
     return {
         name: run
         for name, run in long_runs.items()
-        if not _was_dismissed(name, cursors, since=to_datetime(run[0].record.at))
+        if run[-1].record.consumer not in lists
+        and not _was_dismissed(name, cursors, since=to_datetime(run[0].record.at))
     }
 
 

@@ -217,7 +217,7 @@ def _own_effects(facts: CursorFacts) -> list[records.StoredEffectEvent]:
 def _running_effects(facts: CursorFacts) -> list[records.StoredEffectEvent]:
     """Return those of a consumer's effects that a live process is running."""
     intents = [each for each in _own_effects(facts) if each.phase is records.INTENT]
-    if facts.row.kind == cursors.RECOVER_KIND:  # Any process may run its effects.
+    if facts.row.kind in cursors.CALLED_KINDS:  # Any process may run its effects.
         return [each for each in intents if facts.store.owner_status(each.owner)]
     # A call of `recover` may be catching up before the consumer starts. A silent process doesn't count, because that is
     # all that PostgreSQL ever knows of a killed container.
@@ -244,4 +244,4 @@ def is_hung(entry: records.StoredEffectEvent, now: int) -> bool:
 
 def lacks_process(status: CursorStatus) -> bool:
     """Return whether a consumer needs a process of its own, and has none. One that is paused doesn't need any."""
-    return status.kind not in (None, cursors.RECOVER_KIND) and not status.is_running and not status.is_paused
+    return status.kind not in (None, *cursors.CALLED_KINDS) and not status.is_running and not status.is_paused

@@ -121,7 +121,7 @@ def _invoke(service: Service, *arguments: str) -> Result:
         return CliRunner().invoke(app, arguments, input=answers, env={"LOGNAME": OPERATOR}, catch_exceptions=False)
 
 
-def _paste(service: Service, command: str) -> None:
+def _paste(service: Service, command: str) -> str:
     words = [
         str(each)
         for word in shlex.split(os.path.expandvars(command))[1:]
@@ -131,6 +131,7 @@ def _paste(service: Service, command: str) -> None:
     # These queries exit with 1 if they have found something that needs an operator.
     has_findings = result.exit_code == 1 and words[:2] == ["store", "outbox"]
     assert result.exit_code == 0 or has_findings, f"{command}\n{result.output}"
+    return result.output
 
 
 def command_line_offer(service: Service, remedy: Remedy) -> Offer:
@@ -190,9 +191,18 @@ def _text_of(element: Element) -> str:
     return _squeeze("".join(element.itertext()))
 
 
-def read_pages(service: Service, stream: str | None) -> Shown:
+def _browser(service: Service) -> TestClient:
     application = create_app(service.j, authorize=lambda _: OPERATOR, allow_writes=True)
-    client = TestClient(application, "http://localhost", headers={"Origin": "http://localhost"}, follow_redirects=False)
+    return TestClient(application, "http://localhost", headers={"Origin": "http://localhost"}, follow_redirects=False)
+
+
+def read_page(service: Service, path: str, **query: str) -> str:
+    """Return the text of any page."""
+    return _text_of(_get(_browser(service), f"{path}?{urlencode(query)}"))
+
+
+def read_pages(service: Service, stream: str | None) -> Shown:
+    client = _browser(service)
     page = _get(client, f"/consumer?{urlencode({'name': NAME, 'stream': stream})}" if stream else "/")
     listed = [
         (each.attrib["data-reason"], each.get("data-consumer") or None, int(each.attrib["data-count"]), _text_of(each))

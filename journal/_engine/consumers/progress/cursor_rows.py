@@ -17,7 +17,7 @@ from journal._base.primitives.validation import check_optional_stream
 from journal._engine.consumers.progress.deferred import Rows
 from journal._engine.consumers.progress.failures import after_progress
 from journal._engine.effects.calls import Progress
-from journal._engine.log.cursors import READ_MODEL_KIND, cursor_key, read_row
+from journal._engine.log.cursors import READ_MODEL_KIND, ROWS_KIND, cursor_key, read_row
 from journal.errors import CorruptRecordError
 
 SAVE_SECONDS: Final = 1.0
@@ -32,14 +32,14 @@ class CursorView(ABC):
         position: How far the consumer has got, which may not be saved yet.
     """
 
-    def __init__(self, ctx: Context, name: str, stream: str | None, *, is_read_model: bool = False) -> None:
+    def __init__(self, ctx: Context, name: str, stream: str | None, *, kind: str) -> None:
         self.key = cursor_key(name)
         self.name = name
         self.stream = check_optional_stream(stream)
         self.row = CursorRow(0, self.stream, 0)
         self.position = 0
         self._ctx = ctx
-        self._is_read_model = is_read_model
+        self._kind = kind
         self._restored_at: int | None = None  # as it was when the call took its position from the row
         self._save_at = 0.0
         self._early_save: _EarlySave | None = None
@@ -140,8 +140,13 @@ class CursorView(ABC):
         """Return the stored row. Raise `ValueError` if there is none, or if it belongs to another kind of reader."""
         if row is None:  # Applying `start` again would miss events, or handle those from before the first start.
             raise ValueError(f"cursor {self.name!r} was deleted while in use. Stop its consumer before you delete it.")
-        if row.kind == READ_MODEL_KIND and not self._is_read_model:
+        if row.kind == READ_MODEL_KIND and self._kind != READ_MODEL_KIND:
             raise ValueError(f"cursor {self.name!r} belongs to a read model. Use another name.")
+        if row.kind == ROWS_KIND and self._kind != ROWS_KIND:
+            raise ValueError(
+                f"cursor {self.name!r} belongs to a list. Call run_rows() instead, because anything else would also "
+                "send the rows that were left out, replaced or removed."
+            )
         if row.stream not in (None, self.stream):
             raise ValueError(
                 f"cursor {self.name!r} belongs to stream {row.stream!r}. Pass that stream, or use a new name."

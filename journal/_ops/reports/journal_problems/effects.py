@@ -38,7 +38,12 @@ _RESOLUTIONS_OF_GROUPS: Final[dict[str | None, tuple[Any, str, str]]] = {
 
 def collect(survey: Survey) -> Iterator[Problem]:
     """Yield the problems of the effects that need an operator, or may need one."""
-    states = sorted(survey.uncertain, key=lambda state: state.record.key)
+    # A list offers a resolution for each row. That isn't enough for effects that are resolved by the thousand.
+    states = [
+        state
+        for state in sorted(survey.uncertain, key=lambda state: state.record.key)
+        if state.record.consumer not in survey.lists or state.record.reason in _RESOLUTIONS_OF_GROUPS
+    ]
     urgent = [state for state in states if not ledger.is_continued(state.record)]
     continued = [state for state in states if ledger.is_continued(state.record)]
     yield from _describe_uncertain(survey, urgent, is_continued=False)

@@ -59,7 +59,7 @@ def _describe_permanent(survey: Survey) -> Iterator[Problem]:
     is_complete = survey.depth.listed is None
     # A script's rejection raises an alarm, so it must be found however many dismissed ones come before it.
     searched = None if is_complete or survey.scripts else survey.depth.failed or failures_max(survey.store)
-    found = find_failures(survey.store, survey.indexes, searched)
+    found = find_failures(survey.store, survey.indexes, searched).without(survey.lists)
     is_cut = searched is not None and any(found) and _has_more_failures(survey, searched)
 
     limit = None if is_complete else _LISTED_MAX

@@ -20,6 +20,7 @@ class Survey(msgspec.Struct, frozen=True):
         uncertain: The effects that `facts.uncertain` counts.
         scripts: The cursors of `recover` with `keep_going`. Nobody watches the metrics of a script, so everything that
             it won't finish by itself needs an operator, even if it blocks nothing.
+        lists: The cursors of `run_rows`, which report the effects of their rows themselves.
     """
 
     store: Store
@@ -29,6 +30,7 @@ class Survey(msgspec.Struct, frozen=True):
     facts: Status
     uncertain: list[ledger.State]
     scripts: frozenset[str]
+    lists: frozenset[str]
 
 
 def omitted(count: int) -> list[str]:

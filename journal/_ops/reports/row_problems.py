@@ -1,0 +1,107 @@
+"""A list's problems: the rows that `run_rows` would report, grouped by their state, with the remedy for that state."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from itertools import islice
+from typing import Final
+
+from msgspec.structs import replace
+
+from journal._base.codec.keys import decode_key, encode_key
+from journal._base.codec.text import format_count, format_key, one_line, truncate
+from journal._engine.consumers.progress.failures import WAITING, WITHHELD
+from journal._engine.effects import ledger
+from journal._ops.reports import leftovers, remedies
+from journal._ops.reports.causes import silent_owner
+from journal._ops.reports.cursor_facts import CursorFacts
+from journal._ops.reports.journal_problems.survey import omitted
+from journal._ops.reports.rows import describe_rows
+from journal.values.problems import Problem, Remedy
+from journal.values.rows import REMEDIES, LeftRow, RowState
+
+_READ_MAX: Final = 1_000
+"""The unsettled versions that a status reads, and the failed ones. A run that has just begun may have a million."""
+_ERROR_CHARS_MAX: Final = 300
+"""Enough for a provider's reason, in a table."""
+_REASONS: Final[dict[RowState, str]] = {
+    "waiting": WAITING,
+    "missing": WITHHELD,
+    "rejected": "permanent-failure",
+    "changed": "conflict",
+    "uncertain": "uncertain",
+    "parked": "parked",
+    "stuck": "error",
+}
+_RUNNING_ADVICE: Final = "The script is running now."
+
+
+def find_rows(facts: CursorFacts) -> Iterator[Problem]:
+    """Yield a problem for each state among a list's selected rows."""
+    selection = facts.selection
+    limit = max(selection.limit, _READ_MAX)
+    passed = facts.survey.indexes[facts.name].passed
+    events = leftovers.read_unsettled(facts.store, facts.name, facts.row)
+    pending = list(
+        islice((each for each in events if each.position not in passed and selection.includes(each.stream)), limit)
+    )
+    is_cut = len(pending) == limit
+    if is_cut:  # The first row that needs an operator must count, however many others wait before it.
+        later = {facts.waiting.saved.first_stuck, *facts.waiting.first_failures} - passed
+        pending += facts.read_events(each for each in later if each > pending[-1].position)
+    left = [each for each in leftovers.find_left(facts.with_limit(limit), pending) if selection.includes(each.stream)]
+
+    by_state = defaultdict(list)
+    for row in describe_rows(facts.survey.indexes, facts.name, left, facts.store):
+        by_state[row.state].append(row)
+    for state, rows in by_state.items():
+        yield _problem(facts, state, rows, is_cut=is_cut)
+
+
+def _problem(facts: CursorFacts, state: RowState, rows: list[LeftRow], *, is_cut: bool) -> Problem:
+    listed = rows[: facts.selection.limit]
+    advice = _RUNNING_ADVICE if state == "waiting" and facts.is_running else f"{REMEDIES[state]}."
+    return facts.problem(
+        _REASONS[state],
+        f"{'At least ' if is_cut else ''}{format_count(len(rows), f'{state} row')}",
+        needs_operator=any(row.needs_operator for row in rows),
+        count=len(rows),
+        is_lower_bound=is_cut,
+        error=rows[0].error,
+        stream=rows[0].id,
+        rows=tuple(_table_row(row) for row in listed),
+        advice="\n".join([*omitted(len(rows) - len(listed)), advice]),
+        remedies=tuple(
+            replace(remedy, purpose=f"Row {row.id!r}: {remedy.purpose}")
+            for row in listed
+            for remedy in _offers(facts, row)
+        ),
+    )
+
+
+def _table_row(row: LeftRow) -> dict[str, object]:
+    effect = "-" if row.key is None else format_key(row.key)
+    return {"row": row.id, "effect": effect, "error": truncate(one_line(row.error or "-"), _ERROR_CHARS_MAX)}
+
+
+def _offers(facts: CursorFacts, row: LeftRow) -> Iterator[Remedy]:
+    """Yield the commands for a row's remedy. Most remedies have none, because they are changes to the list itself."""
+    if row.state == "parked":
+        purpose = "If it was done by hand, drop all of its remaining effects, even those of later edits"
+        yield Remedy("dismiss_stream", purpose, {"name": facts.name, "stream": row.id}, "done by hand")
+        purpose = "If it wasn't done by hand, let the next run send what is left of it"
+        yield from remedies.to_revive(facts, facts.name, row.position, purpose)
+        return
+    state = None if row.key is None else ledger.read_effect(facts.store, encode_key(row.key))
+    if state is None or row.state in ("waiting", "missing"):
+        return
+    if row.state == "uncertain":
+        for remedy in remedies.for_attempt(facts.store, state):
+            # The cursor has passed a continued effect, so a resolution alone would only park the row.
+            must_resend = remedy.outcome == "not-performed" and ledger.is_continued(state.record)
+            yield replace(remedy, arguments=remedy.arguments | {"resend": True}) if must_resend else remedy
+    elif silent_owner(facts.store, state.record):
+        yield remedies.to_retire(f"{state.record.owner:016x}")
+    else:
+        yield remedies.to_show(decode_key(state.record.key))
