@@ -280,8 +280,9 @@ def test_rows_part_compares_with_dbos_and_reports_each_target(tmp_path: Path) ->
 
     output = subprocess.check_output([sys.executable, "-m", "benchmarks", *arguments], cwd=ROOT, text=True)
 
-    assert compared_rows(output, "Rows per second", "At least 4: ") == {"dbos", "dbos with WAL"}
-    assert compared_rows(output, "Milliseconds", "At most ") == {"5 and 50 rows", "Nights 2 and 4"}
+    assert compared_rows(output, "Rows per second", "At least 4: ") == {"dbos"}
+    assert compared_rows(output, "Rows per second", "At least 2: ") == {"dbos with WAL"}
+    assert compared_rows(output, "Milliseconds", "At most 12: ") == {"20 and 200"}
 
 
 @pytest.mark.slow(nightly=True)

@@ -1,4 +1,4 @@
-"""Each row as an event in its own stream. One call of `recover` performs their effects, in the caller's thread."""
+"""One call of `run_rows`, which stores the rows and performs their effects in the caller's thread."""
 
 import time
 from functools import partial
@@ -6,27 +6,21 @@ from pathlib import Path
 
 import journal
 from benchmarks.support import measure
-from benchmarks.throughput.rows.job import DeferredError, Job, RejectedError
+from benchmarks.throughput.rows.job import DeferredError, Job
 
 
 def run_night(directory: Path, job: Job) -> float:
-    """Open the journal, and return the seconds from adding the rows to knowing what is left. Dismiss the rejections."""
+    """Create the journal, and return the seconds from passing the rows to knowing what is left."""
 
-    def intents(event: journal.Committed) -> list[journal.Intent]:
-        row_id, row = event.stream, event.data
-        pay, mail = partial(job.pay, row_id, row), partial(job.mail, row_id, row)
+    def intents(row: journal.Row) -> list[journal.Intent]:
         return [
-            journal.Intent(("pay", row_id), pay, not_performed=DeferredError, permanent=RejectedError),
-            journal.Intent(("mail", row_id), mail),
+            journal.Intent(("pay", row.id), partial(job.pay, row.id, row.data), not_performed=DeferredError),
+            journal.Intent(("mail", row.id), partial(job.mail, row.id, row.data)),
         ]
 
     with measure.info_lines(directory / "rows.log"), journal.open(directory / "rows.journal", create=True) as j:
         start = time.perf_counter()
-        j.append_across((row_id, "due", row) for row_id, row in job.rows.items())
-        left = j.recover("payouts", intents=intents, keep_going=True).left
+        left = j.run_rows("payouts", job.rows, intents=intents).left
         seconds = time.perf_counter() - start
-        job.check({item.stream for item in left})
-        for item in left:
-            if item.needs_operator:
-                j.admin.dismiss_event("payouts", item.position, actor="benchmark", reason="the account is closed")
+    job.check({row.id for row in left})
     return seconds
