@@ -113,6 +113,7 @@ nav:
       - guides/failures.md
       - guides/consumers.md
       - guides/processes.md
+      - guides/sync.md
       - guides/timers.md
       - guides/read-models.md
       - guides/testing.md
@@ -147,6 +148,7 @@ nav:
           - api/effects.md
           - api/recovery.md
           - api/sagas.md
+          - api/rows.md
           - api/timers.md
           - api/maintenance.md
           - api/async-journal.md

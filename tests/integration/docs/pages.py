@@ -40,6 +40,7 @@ PAGES = [
 EXAMPLES = {
     ROOT / "docs/guides/service.md": ROOT / "docs/examples/adverts",
     ROOT / "docs/guides/processes.md": ROOT / "docs/examples/payouts",
+    ROOT / "docs/guides/sync.md": ROOT / "docs/examples/sync",
     ROOT / "docs/operate/shard.md": ROOT / "docs/examples/shards",
 }
 """Maps each page whose blocks use the files of an example to that example."""

@@ -17,6 +17,7 @@ PAGES = [
     "start/tutorial",
     "guides/service",
     "guides/processes",
+    "guides/sync",
     "guides/testing",
     "guides/consumers",
     "integrations/webhooks",
