@@ -2,6 +2,7 @@
 
 import json
 import runpy
+import time
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,7 @@ from tests.support.http_server import serving
 
 SINGLE, BULK = "push.py", "push_in_bulk.py"
 OPEN = 'journal.open("crm.journal"'
+HOUR_NS = 3600 * 10**9
 A, B, C, INVALID = ({"email": email} for email in ("a@example.com", "b@example.com", "c@example.com", "a@"))
 MANY = {f"contact-{number}": A for number in range(8)}
 
@@ -70,7 +72,7 @@ def test_file_that_was_cut_short_changes_nothing(crm, rows):
     edit(SINGLE, "remove_missing=100", "remove_missing=1")
     run(SINGLE, {"ann": A, "bob": B, "cat": C})
 
-    with pytest.raises(ValueError, match="remove_missing"):
+    with pytest.raises(ValueError, match="rows are missing"):
         run(SINGLE, rows)
 
     assert crm.contacts == {"ann": A, "bob": B, "cat": C}
@@ -113,7 +115,7 @@ def test_version_that_was_replaced_before_it_arrived_is_left_out(crm):
     never_sleep(SINGLE)
     crm.faults.append(lambda _changes: None)
     assert [run(SINGLE, {"ann": A}), run(SINGLE, {"ann": B})] == [75, 75]
-    edit(SINGLE, "reconcile=", "grace=0.01, reconcile=")
+    edit(SINGLE, OPEN, f"{OPEN}, clock=lambda: {time.time_ns() + HOUR_NS}")
 
     assert run(SINGLE, {"ann": C}) == 0
     assert crm.requests == [{"ann": A}, {"ann": C}]
