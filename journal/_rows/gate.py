@@ -90,8 +90,13 @@ class RowGate:
             )
 
     def restrict(self, event: Committed, call: EffectCall) -> None:
+        if not call.can_give_up:
+            call.is_surely_wanted = partial(self._may_send, event)
         call.can_give_up = call.takes_over_withdrawn = True
         call.is_unwanted = partial(self._is_unwanted, event, call, call.is_unwanted)
+
+    def _may_send(self, event: Committed) -> Steps[bool]:
+        return not (yield from _is_outdated(event)) and (yield from self._find_obstacle(event)) is None
 
     def _is_unwanted(
         self, event: Committed, call: EffectCall, own_condition: Callable[[], Steps[bool]] | None
