@@ -52,7 +52,7 @@ class Change(msgspec.Struct, frozen=True):
     sequence: int
 
 
-class Comparison(msgspec.Struct, frozen=True):
+class RowComparison(msgspec.Struct, frozen=True):
     """The versions to store, and the latest version that each given or removed row will then have."""
 
     changes: list[Change]
@@ -88,7 +88,7 @@ def _check_as_of(ctx: Context, as_of: object) -> int | None:
     return min(round(seconds * 1e6) * 1000, ctx.now())  # A time in the future would refuse all later files.
 
 
-def compare(schema: Schema, given: GivenRows, reader: storage.Reader) -> Comparison:
+def compare(schema: Schema, given: GivenRows, reader: storage.Reader) -> RowComparison:
     """Return what a call has to store. Raise `ValueError` if its rows look like a mistake."""
     # Read the rows before the cursors. An overlapping first call creates its cursor before it stores any.
     stored = {row.key[1:].decode(): row for row in storage.checked(storage.scan_all(reader, tables.STREAMS))}
@@ -101,7 +101,7 @@ def compare(schema: Schema, given: GivenRows, reader: storage.Reader) -> Compari
 
     wanted = {**dict.fromkeys(stored if given.remove_missing else ()), **given.rows}
     secret = storage.read_value(reader, tables.LOG_SECRET_KEY, bytes) or b""
-    comparison = Comparison([], {})
+    comparison = RowComparison([], {})
     for page in pages(wanted):
         records = dict(reading.records_at(reader, (stored[each].position for each in page if each in stored)))
         changed = []
@@ -168,7 +168,7 @@ def _check_plausible(given: GivenRows, stored: Mapping[str, object], changes: li
 
 
 def store(ctx: Context, hooks: Hooks, given: GivenRows) -> Steps[dict[str, str]]:
-    """Store the rows that have changed, and return `Comparison.versions`."""
+    """Store the rows that have changed, and return `RowComparison.versions`."""
     read = Read(partial(compare, hooks.schema, given), is_long=True)
     comparison = yield from read
     # After a crash, rows without a cursor would look like the streams of a service, and the next call would refuse.

@@ -37,7 +37,7 @@ class StepProgress(msgspec.Struct, frozen=True):
     key: tuple[str, str, str] | None = None
 
 
-class Progress(msgspec.Struct, frozen=True):
+class SagaProgress(msgspec.Struct, frozen=True):
     """How far a saga has got. `status`, `step` and `reason` are those of its `SagaState`."""
 
     status: str
@@ -46,7 +46,7 @@ class Progress(msgspec.Struct, frozen=True):
     steps: list[StepProgress]
 
 
-class _Event(msgspec.Struct):
+class _StoredDecision(msgspec.Struct):
     """Any event of a saga, without its input."""
 
     type: str
@@ -60,7 +60,7 @@ class _Event(msgspec.Struct):
         return None
 
 
-def read_progress(j: Journal, reader: Reader, stream: str) -> Progress | None:
+def read_progress(j: Journal, reader: Reader, stream: str) -> SagaProgress | None:
     """Return a saga's progress. Return `None` for any other stream, and if it's erased, reset or unreadable."""
     try:
         state = _read_decisions(reader, stream)
@@ -70,7 +70,7 @@ def read_progress(j: Journal, reader: Reader, stream: str) -> Progress | None:
         steps = list(_list_steps(j, stream, state))
     except (CompactedCursorError, CorruptRecordError, Refused, msgspec.DecodeError):
         return None
-    return Progress(state.status, states.current_step(state, records), states.find_reason(state, records), steps)
+    return SagaProgress(state.status, states.current_step(state, records), states.find_reason(state, records), steps)
 
 
 def _read_decisions(reader: Reader, stream: str) -> Decisions[Any] | None:
@@ -94,10 +94,10 @@ def _read_decisions(reader: Reader, stream: str) -> Decisions[Any] | None:
     return reduce(decisions.apply, chain([first], events), Decisions[Any]())
 
 
-def _read_events(reader: Reader, stream: str, after: int) -> Iterator[_Event]:
+def _read_events(reader: Reader, stream: str, after: int) -> Iterator[_StoredDecision]:
     """Yield events one by one, so that a long stream of another kind isn't read."""
     while event := Scan(reader, stream, after).first():
-        yield msgspec.json.decode(event.data, type=_Event)
+        yield msgspec.json.decode(event.data, type=_StoredDecision)
         after = event.position
 
 
