@@ -53,6 +53,7 @@ VALID_ARGUMENTS: dict[str, Any] = {
     "connection": None,
     "expression": "* * * * *",
     "timezone": "UTC",
+    "rows": {"r": 1},
 }
 """Values for required parameters."""
 

@@ -105,8 +105,8 @@ def test_stable_log_fields_are_documented() -> None:
     assert [name for name in stable_api.LOG_FIELDS if f"`{name}`" not in page] == []
 
 
-def test_journal_exports_at_most_43_names() -> None:
-    assert len(journal.__all__) <= 43
+def test_journal_exports_at_most_45_names() -> None:
+    assert len(journal.__all__) <= 45
 
 
 def test_library_has_the_name_of_each_documented_log_event_and_span() -> None:
