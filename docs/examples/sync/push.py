@@ -17,7 +17,10 @@ def push(row: journal.Row) -> str:
     if outdated([row]):
         method = "DELETE" if row.data is None else "PUT"
         request = client.build_request(
-            method, "/contacts", params={"ref": row.id}, json=row.data
+            method,
+            "/contacts",
+            params={"ref": row.id},
+            json=row.data,
         )
         http.send(client, request)
     return "synced"
@@ -38,7 +41,11 @@ path = Path(sys.argv[1])
 as_of, rows = path.stat().st_mtime, json.loads(path.read_bytes())
 with journal.open("crm.journal") as j:
     report = j.run_rows(
-        "crm", rows, intents=pushes, as_of=as_of, remove_missing=100
+        "crm",
+        rows,
+        intents=pushes,
+        as_of=as_of,
+        remove_missing=100,
     )
 for left in report.left:
     print(left)

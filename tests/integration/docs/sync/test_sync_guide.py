@@ -79,7 +79,7 @@ def test_file_that_was_cut_short_changes_nothing(crm, rows):
 
 
 def test_file_of_changes_only_removes_the_rows_that_are_none(crm):
-    edit(SINGLE, ", remove_missing=100", "")
+    edit(SINGLE, "remove_missing=100,", "")
     run(SINGLE, {"ann": A, "bob": B})
 
     assert run(SINGLE, {"ann": None}) == 0
