@@ -20,7 +20,7 @@ class RejectedError(Exception):
 @Batcher
 def send(rows: list[journal.Row]) -> list[str | None]:
     """Return the CRM's error for each row, or `None` if it has the row."""
-    errors = {}
+    errors: dict[str, str] = {}
     if changes := {row.id: row.data for row in outdated(rows)}:
         response = client.post("/contacts/bulk", json=changes)
         errors = response.raise_for_status().json()["errors"]
