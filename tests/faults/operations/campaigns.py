@@ -9,11 +9,12 @@ import os
 import secrets
 import traceback
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from journal.testing.memory import temporary_directory
 from tests.faults.operations.deployments.changes import HURRIED, SAFE, Change
 from tests.faults.operations.deployments.deployment import WAYS, Deployment, Outcome, concerns
+from tests.faults.operations.lists import histories as lists
 from tests.faults.operations.permanent_failures import histories as permanent_failures
 from tests.faults.operations.permanent_failures.shop import ROUTES
 from tests.faults.operations.repairs import histories as repairs
@@ -88,6 +89,17 @@ def run_permanent_failures(*, server: str | None, routes: list[str] | None, limi
             _print_counts(route, counts)
 
 
+def run_lists(*, server: str, first: int, count: int) -> Iterator[str]:
+    """Run random histories of a script with `run_rows`. Every tenth runs on PostgreSQL, and the others on LMDB."""
+
+    def run_seed(seed: int, scratch: Scratch) -> Counter[str]:
+        return lists.run_history(seed, scratch.directory, scratch.new_location)
+
+    seeds = range(first, first + count)
+    yield from _run_seeds(run_seed, None, [seed for seed in seeds if seed % 10], lists.SITUATIONS)
+    yield from _run_seeds(run_seed, server, [seed for seed in seeds if not seed % 10], lists.SITUATIONS)
+
+
 def run_repairs(*, server: str | None, first: int, count: int) -> Iterator[str]:
     """Run random histories of a failing consumer and its operator."""
 
@@ -144,7 +156,10 @@ def run_holds(*, server: str | None, length: int) -> Iterator[str]:
 
 
 def _run_seeds(
-    run_seed: Callable[[int, Scratch], Counter[str]], server: str | None, seeds: range, situations: Iterable[str]
+    run_seed: Callable[[int, Scratch], Counter[str]],
+    server: str | None,
+    seeds: Sequence[int],
+    situations: Iterable[str],
 ) -> Iterator[str]:
     """Add up the counts of all seeds. Each of `situations` is printed even if it never occurred."""
     counts = Counter(dict.fromkeys(situations, 0))
