@@ -9,10 +9,12 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from journal._base import storage
 from journal._base.codec.keys import key_text
 from journal._base.format import packing, tables
-from journal._base.format.records import ACCEPTED, CLEARED, IDEMPOTENT, INTENT, LoggedEffectRow, RestoredRow
+from journal._base.format.records import ACCEPTED, CLEARED, IDEMPOTENT, INTENT, UNWANTED, LoggedEffectRow, RestoredRow
 from journal._base.primitives import holds
 from journal._base.primitives.requests import Log, Read, Steps
 from journal._engine.effects import ledger
@@ -84,6 +86,8 @@ def _review(call: EffectCall, state: ledger.State | None, now: int, reader: stor
     if not restore.confirmed_at:
         return RestoreReview(restore.restore_id, must_wait=True)
     logged = logged_effects.pick(logged_rows)
+    if logged is not None and logged.gave_up == UNWANTED and call.takes_over_withdrawn:
+        logged = _without_withdrawal(logged)
     is_forgotten = _is_forgotten(call, logged, now)
     has_given_up = logged is not None and logged.gave_up is not None
     # `on_unresolved` doesn't count, because the logs don't show whether the lost attempt's caller passed it too.
@@ -124,6 +128,12 @@ def _review(call: EffectCall, state: ledger.State | None, now: int, reader: stor
     if probe is None:
         return RestoreReview(restore.restore_id)
     return RestoreReview(restore.restore_id, suspicion=Suspicion(restore, probe, is_forgotten))
+
+
+def _without_withdrawal(logged: LoggedEffectRow) -> LoggedEffectRow:
+    """Keep only whether an effect may have happened before it was withdrawn, since a later event may want it again."""
+    outcome = "started" if logged.has_failed_in_doubt else logged.outcome
+    return replace(logged, outcome=outcome, failure="", is_failure_in_doubt=False, gave_up=None, gave_up_for=0)
 
 
 def _has_lost_success(reader: storage.Reader, state: ledger.State | None) -> bool:
