@@ -103,8 +103,11 @@ class RowGate:
     ) -> Steps[bool]:
         """Return whether an effect gives up. Raise if it may still be wanted, but this call must not send it."""
         is_outdated = yield from _is_outdated(event)
-        # The intent's own condition may depend on data that has since been replaced.
-        if not is_outdated and own_condition is not None and (yield from own_condition()):
+        # The intent's own condition may depend on data that has since been replaced. Nor may it give up an attempt that
+        # only the old logs show, because no record would then say that the effect may have happened.
+        logged = call.restore.logged
+        repeats_lost_attempt = logged is not None and logged.may_have_happened and call.restore.lost_since
+        if not (is_outdated or repeats_lost_attempt) and own_condition is not None and (yield from own_condition()):
             return True
         obstacle = _REPLACED if is_outdated else (yield from self._find_obstacle(event))
         if obstacle is None:

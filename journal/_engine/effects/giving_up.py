@@ -71,7 +71,9 @@ def _find_cause(call: EffectCall, state: State | None) -> Steps[GiveUpCause | No
         # The service has already acted on what this attempt did. A harmless repeat recovers its outcome.
         was_sent = logged.may_have_happened
         if was_sent and call.restore.lost_since:
-            return None
+            # Unless the attempt is known to have succeeded, its repeat may be the first request to arrive.
+            must_ask = call.takes_over_withdrawn and not call.restore.repeats_success and not call.restore.is_held
+            return UNWANTED if must_ask and call.is_unwanted and (yield from call.is_unwanted()) else None
     # A held stream may still lack the request that keeps the effect wanted, and giving up can't be taken back.
     if call.restore.is_held:
         return None

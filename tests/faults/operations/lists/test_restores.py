@@ -61,3 +61,13 @@ def test_row_that_comes_back_is_uncertain_if_the_logs_show_that_it_was_withdrawn
 
     assert run(shop, {"bob": {"to": "new"}}, idempotent=30) == {"bob": "uncertain"}
     assert shop.sent == ["ann"]
+
+
+def test_lost_attempt_is_not_repeated_under_its_idempotency_key_unless_its_row_is_given(shop):
+    run(shop, {"ann": {"to": "ann"}})
+    shop.back_up()
+    run(shop, {"stranger": {"to": "stranger"}}, error=TimeoutError(), idempotent=3_600)
+    restore(shop, {"stranger": {"to": "stranger"}}, idempotent=3_600)
+
+    assert run(shop, {"ann": {"to": "ann"}}, idempotent=3_600) == {"stranger": "missing"}
+    assert shop.sent == ["ann"]
