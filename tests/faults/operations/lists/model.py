@@ -23,6 +23,7 @@ class Row:
         is_doubted: Whether the journal may be unsure about it. After a kill, that needs no request at all.
         requested_at: When a provider was last sent a request for it.
         has_lost_request: Whether a restore has lost the record of such a request.
+        is_restored: Whether it was stored before a restore.
         hold: "parked" or "dismissed", if an operator has stopped it.
     """
 
@@ -34,6 +35,7 @@ class Row:
     is_doubted: bool = False
     requested_at: int = 0
     has_lost_request: bool = False
+    is_restored: bool = False
     hold: str | None = None
 
 
@@ -87,6 +89,9 @@ class Model:
         self.doubt_unfinished_rows(finished=set())
         for row in self.rows.values():
             row.has_lost_request = row.requested_at >= backup_at
+            row.is_restored = True
+            if row.has_lost_request:  # Until its row asks for it again, only the status lists a lost attempt.
+                row.unanswered.clear()
 
     # Requests
 
@@ -160,7 +165,8 @@ class Model:
             if item:
                 self.require(item.needs_operator == (state != "waiting"), "wrong alarm", item, item.needs_operator)
             if state in (None, "rejected") and row.hold is None:
-                row.is_doubted = row.has_lost_request and row.data is None  # The row may come back.
+                # If a removed row comes back, the old logs may still name its effects.
+                row.is_doubted = row.is_restored and row.data is None
                 row.unanswered.clear()
 
     def _true_states(self, row_id, *, is_calm):
