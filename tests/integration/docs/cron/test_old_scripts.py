@@ -30,10 +30,10 @@ def test_script_finishes_each_kind_of_row_that_the_old_payout_script_has_left(
     write_rows(list(rows.values())[:-1])
     assert outcome(OLD)[0] == 1
     write_rows(rows.values())
+    bank.keys.clear()  # From now on, the bank would pay a finished row again.
     bank.hook = at_call(1, "after", kill_script)
     assert outcome(OLD)[0] == -signal.SIGKILL
     del bank.answers["deferred"], mail.answers["full@example.com"]
-    bank.keys.clear()  # From now on, the bank would pay any repeat.
 
     plans = shell(f"{NEW} --preview").stdout
     assert "'new'" not in plans
