@@ -18,7 +18,7 @@ from pathlib import Path
 from pprint import pformat
 
 import typer
-from sheet import read_sheet
+from sheet import exit_if_refused, read_sheet
 
 import journal
 from journal.contrib import smtp
@@ -58,6 +58,7 @@ def mails(row: journal.Row) -> Iterator[journal.Intent]:
     )
 
 
+@exit_if_refused()
 def main(
     issue: str, file: Path, *, preview: bool = False, remove: bool = False
 ) -> None:

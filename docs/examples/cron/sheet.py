@@ -1,10 +1,11 @@
 """Reads a CSV file that a person or a spreadsheet has saved."""
 
+import contextlib
 import csv
 import io
 import re
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Generator, Iterator, Sequence
 from pathlib import Path
 
 ROUNDED = re.compile(r"\d([.,]\d+)?E\+\d+", re.IGNORECASE)
@@ -36,6 +37,15 @@ def read_sheet(
                     "column as text, and enter the original values again."
                 )
         yield place, row
+
+
+@contextlib.contextmanager
+def exit_if_refused() -> Generator[None, None, None]:
+    """Show why `run_rows` has refused a file, without a traceback."""
+    try:
+        yield
+    except ValueError as error:
+        sys.exit(f"{type(error).__name__}: {error}")
 
 
 def find_header(

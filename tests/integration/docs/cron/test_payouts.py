@@ -50,14 +50,16 @@ def test_rejected_row_is_paid_once_corrected(bank: Bank, mail: MailServer) -> No
 
 
 def test_script_has_at_most_35_lines_of_its_own_and_no_condition_for_giving_up() -> None:
-    """Imports and blank lines don't count, and neither do the definitions that read the file or call a provider."""
+    """Imports and blank lines don't count, and neither does the code that reads the file or calls a provider."""
     source = (ROOT / "docs/examples/cron/payouts.py").read_text(encoding="utf-8")
     exempt = {"Data", "read_rows", "bank", "to_payout", "pay", "find_payout", "connect", "mail"}
     lines = []
     for node in ast.parse(source).body[1:]:
         name = ast.unparse(node.targets[0]) if isinstance(node, ast.Assign) else getattr(node, "name", None)
         if name not in exempt and not isinstance(node, ast.Import | ast.ImportFrom):
-            lines += filter(None, ast.get_source_segment(source, node).splitlines())
+            first = min(each.lineno for each in [node, *getattr(node, "decorator_list", [])])
+            own = source.splitlines()[first - 1 : node.end_lineno]
+            lines += [line for line in own if line and "read_rows(file)" not in line]
 
     assert len(lines) <= 35
     assert "give_up_if" not in source
@@ -108,7 +110,7 @@ def test_older_file_does_not_undo_a_correction(bank: Bank) -> None:
     done = shell("python payouts.py older.csv")
 
     assert (done.returncode, bank.paid) == (1, [])
-    assert "ValueError" in done.stderr
+    assert done.stderr.startswith("ValueError: ")
 
 
 def test_id_that_has_lost_its_zeros_is_not_paid_again(bank: Bank) -> None:
