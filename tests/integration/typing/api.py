@@ -268,3 +268,26 @@ def use_functions_of_another_input() -> None:
     journal.Saga("order", Order, [journal.Step("charge", charge_order, undo=undo)])  # type: ignore[misc]
     journal.Saga("order", Order, [journal.Wait("approval", timeout=None, poll=print_receipt)])  # type: ignore[misc]
     journal.Saga("order", Order, [journal.Wait("approval", timeout=None, when=is_numbered)])  # type: ignore[misc]
+
+
+def pushes(row: journal.Row) -> list[journal.Intent]:
+    assert_type((row.id, row.version), tuple[str, str])
+    return [journal.Intent(("push", row.id, row.version), charge)]
+
+
+async def pushes_async(row: journal.Row) -> list[journal.Intent]:
+    return pushes(row)
+
+
+def use_rows(j: Journal, rows: dict[str, Receipt]) -> None:
+    report = j.run_rows("crm", rows, intents=pushes, as_of=0.0, on_progress=lambda done, total: print(done / total))
+    assert_type(report.left, tuple[journal.LeftRow, ...])
+    assert_type(report.exit_status, int)
+    assert_type(list(j.preview_rows("crm", rows)), list[str])
+    j.run_rows("crm", {417: 1}, intents=pushes)  # type: ignore[dict-item]
+    j.run_rows("crm", rows, intents=pushes_async)  # type: ignore[arg-type]
+
+
+async def use_rows_async(j: AsyncJournal, rows: dict[str, Receipt]) -> None:
+    assert_type(await j.run_rows("crm", rows, intents=pushes_async), journal.RowReport)
+    assert_type(list(await j.preview_rows("crm", rows)), list[str])
