@@ -118,6 +118,15 @@ def test_row_whose_records_are_gone_is_not_paid_again_and_blocks_no_other(payout
 
 
 @pytest.mark.parametrize("delete", [compact, erase])
+def test_dismissed_rejection_is_not_paid_after_an_edit_although_its_version_is_gone(payouts, delete):
+    (row,) = payouts.run({"a": payout(account="closed")}).left
+    payouts.j.admin.dismiss_event("payouts", row.position, **BY)
+    delete(payouts.j)
+
+    assert (payouts.run(file_of("a")).exit_status, payouts.paid) == (1, [])
+
+
+@pytest.mark.parametrize("delete", [compact, erase])
 def test_row_whose_data_is_gone_can_still_be_removed_from_the_other_system(sync, delete):
     sync.run({"a": 1, "b": 1})
     delete(sync.j)
