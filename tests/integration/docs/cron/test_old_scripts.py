@@ -63,6 +63,20 @@ def test_change_that_was_dismissed_under_the_old_script_stays_dismissed(bank: Ba
     assert (bank.books(), mail.addresses()) == ([BOB[:3]], [BOB.email])
 
 
+def test_version_that_the_old_script_has_parked_is_passed_once_its_row_is_paid(bank: Bank, mail: MailServer) -> None:
+    cli.run("init", "payouts.journal")
+    bank.answers[BOB.account] = 422
+    moved = BOB._replace(email="robert@example.com")
+    corrected = moved._replace(account="DE03")
+    for version in (BOB, moved, corrected):
+        write_rows([version])
+        left = outcome(OLD)
+    assert left == (1, ["parked"])
+
+    assert outcome(NEW) == (0, [])
+    assert (bank.books(), mail.addresses()) == ([corrected[:3]], [corrected.email])
+
+
 @pytest.mark.parametrize(
     "script", ["python old_newsletter.py 2030-01", "python newsletter.py 2030-01 customers.csv"], ids=["old", "new"]
 )
