@@ -30,6 +30,7 @@ from journal.errors import IdentityConflictError, SequenceConflictError
 
 _AS_OF: Final = "as_of"
 """The name in a version's metadata of when its file was written, in nanoseconds since the Unix epoch."""
+_LISTED_PAIRS_MAX: Final = 10
 _COMMIT_ROWS_MAX: Final = 10_000
 _COMMIT_BYTES_MAX: Final = 4 * 10**6
 
@@ -115,8 +116,8 @@ def compare(schema: Schema, given: GivenRows, reader: storage.Reader) -> RowComp
                 comparison.versions[row_id] = last.op_id
             else:
                 changed.append((row_id, draft, sequence, last if isinstance(last, OperationRecord) else None))
-        reset = [row_id for row_id, *_ in changed if row_id in stored]
-        epochs = streams.read_epochs(reader, reset) if reset else {}
+        known = [row_id for row_id, *_ in changed if row_id in stored]
+        epochs = streams.read_epochs(reader, known) if known else {}
         for row_id, draft, sequence, last in changed:
             _check_not_older(given, last)
             history = (row_id, epochs.get(row_id, streams.FIRST_EPOCH).number, last and last.op_id)
@@ -160,10 +161,12 @@ def _check_plausible(given: GivenRows, stored: Mapping[str, object], changes: li
     if rows and not stored and not changes:  # For example, they come from `dict.fromkeys`.
         raise ValueError("None removes a row, but no row is stored yet. For a row without data, pass {}.")
     new_ids = [change.row_id for change in changes if change.row_id not in stored]
-    if new_ids and stored and (pair := find_respelled(new_ids, stored, rows)):
+    if new_ids and (pairs := find_respelled(new_ids, stored, rows)):
+        listed = ", ".join(f"{new!r} like {old!r}" for new, old in pairs[:_LISTED_PAIRS_MAX])
+        others = f", and {len(pairs) - _LISTED_PAIRS_MAX:,} more" if len(pairs) > _LISTED_PAIRS_MAX else ""
         raise ValueError(
-            f"the new ID {pair[0]!r} looks like a respelling of {pair[1]!r}, so nothing was done. Restore the old "
-            "spelling. If they really are two rows, give both in one call."
+            f"a new ID looks like a respelling of a stored one, so nothing was done: {listed}{others}. Restore the old "
+            "spelling. If such a pair really is two rows, give both in one call."
         )
 
 

@@ -92,23 +92,18 @@ class RowGate:
     def restrict(self, event: Committed, call: EffectCall) -> None:
         if not call.can_give_up:
             call.is_surely_wanted = partial(self._may_send, event)
-        call.can_give_up = call.takes_over_withdrawn = True
-        call.is_unwanted = partial(self._is_unwanted, event, call, call.is_unwanted)
+        call.can_give_up = True
+        call.ask_gate = partial(self._must_give_up, event, call)
 
     def _may_send(self, event: Committed) -> Steps[bool]:
         return not (yield from _is_outdated(event)) and (yield from self._find_obstacle(event)) is None
 
-    def _is_unwanted(
-        self, event: Committed, call: EffectCall, own_condition: Callable[[], Steps[bool]] | None
-    ) -> Steps[bool]:
-        """Return whether an effect gives up. Raise if it may still be wanted, but this call must not send it."""
+    def _must_give_up(self, event: Committed, call: EffectCall) -> Steps[bool]:
+        """Return whether an effect gives up. Raise if it may still be wanted, but this call must not send it.
+
+        An attempt that may have happened is looked up, or becomes uncertain, before it gives up.
+        """
         is_outdated = yield from _is_outdated(event)
-        # The intent's own condition may depend on data that has since been replaced. Nor may it give up an attempt that
-        # only the old logs show, because no record would then say that the effect may have happened.
-        logged = call.restore.logged
-        repeats_lost_attempt = logged is not None and logged.may_have_happened and call.restore.lost_since
-        if not (is_outdated or repeats_lost_attempt) and own_condition is not None and (yield from own_condition()):
-            return True
         obstacle = _REPLACED if is_outdated else (yield from self._find_obstacle(event))
         if obstacle is None:
             return False
@@ -135,7 +130,7 @@ class RowGate:
             return _MISSING
         if latest.sequence == 1:
             return None
-        find = partial(find_held, self._ctx.action_indexes, self._name, latest.stream, latest.position)
+        find = partial(find_held, self._ctx.action_indexes, self._name, latest.stream, latest.position + 1)
         return _HELD if (yield from Read(find, is_long=True)) else None
 
     def _is_carried_on(self, outdated: Committed, call: EffectCall) -> Steps[bool]:

@@ -12,7 +12,7 @@ from journal._base.primitives.requests import Context, Read, Steps
 from journal._base.primitives.validation import check_function, is_coroutine_function
 from journal._base.storage import Reader
 from journal._engine.consumers import recover_entry
-from journal._engine.consumers.recover import check_intents
+from journal._engine.consumers.recover import prepare_options
 from journal._engine.consumers.repairs import cursor_actions, resolutions
 from journal._engine.log import cursors, reading
 from journal._engine.log.hooks import Hooks
@@ -41,7 +41,8 @@ def run(
 ) -> Steps[RowReport]:
     """Bring a journal and its providers up to date with some rows. See `Journal.run_rows`."""
     name = given.name
-    check_intents(ctx, intents, "row")
+    check_function(intents, "intents", ("row",), ctx.is_async, may_yield=True)
+    prepare_options(ctx, WalkOptions(intents=intents))  # The wrapper would hide that it doesn't suit the API.
     if on_progress is not None:
         check_function(on_progress, "on_progress", ("done", "total"))
     intents_of_event = _for_events(intents)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import unicodedata
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Container, Iterable
 from functools import partial
 from typing import Final
 
@@ -24,14 +24,15 @@ _FOLDS: Final = (partial(unicodedata.normalize, "NFKC"), _without_spaces, _as_nu
 """Each of these removes one kind of difference."""
 
 
-def find_respelled(new: Iterable[str], stored: Collection[str], given: Collection[str]) -> tuple[str, str] | None:
-    """Return a new ID and the stored one that it seems to replace. An ID that is given too hasn't been replaced."""
-    stored_forms = {each: each for each in stored}
-    given_forms = {each: each for each in given}
+def find_respelled(new: Iterable[str], stored: Collection[str], given: Container[str]) -> list[tuple[str, str]]:
+    """Return new IDs with the stored ones that they seem to replace. An ID that is given too hasn't been replaced."""
+    stored_by_form = {each: each for each in stored}
+    form_of_new = {each: each for each in new}
     for fold in _FOLDS:
-        folded = [{each: fold(form) for each, form in forms.items()} for forms in (stored_forms, given_forms)]
+        folded = {fold(form): each for form, each in stored_by_form.items()}
         # A list whose IDs differ only in this way, as base-62 IDs do in their case, has to tell them apart.
-        if all(len(set(forms.values())) == len(forms) for forms in folded):
-            stored_forms, given_forms = folded
-    absent = {form: each for each, form in stored_forms.items() if each not in given}
-    return next(((each, absent[given_forms[each]]) for each in new if given_forms[each] in absent), None)
+        if len(folded) == len(stored):
+            stored_by_form = folded
+            form_of_new = {each: fold(form) for each, form in form_of_new.items()}
+    pairs = [(each, stored_by_form[form]) for each, form in form_of_new.items() if form in stored_by_form]
+    return [(each, old) for each, old in pairs if old not in given]

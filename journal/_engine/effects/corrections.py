@@ -68,7 +68,7 @@ def refusal(call: EffectCall, state: ledger.State, obstacle: str) -> EffectConfl
 
 def _is_revision(call: EffectCall, entry: StoredEffectEvent) -> bool:
     """Return whether a call would replace the request of an earlier event of its stream."""
-    if not call.takes_over_withdrawn and None in (entry.request, call.request):
+    if call.ask_gate is None and None in (entry.request, call.request):
         return False
     is_later = 0 < entry.event_position < call.event_position
     return is_later and ledger.replaces_request(entry, call.request) and _is_same_stream(call, entry)

@@ -64,18 +64,19 @@ def find_cause(progress: Progress, state: State | None) -> Steps[GiveUpCause | N
 
 
 def _find_cause(call: EffectCall, state: State | None) -> Steps[GiveUpCause | None]:
-    logged = call.restore.logged
-    if logged is not None:
-        if logged.gave_up:  # The restore may have lost the cause too, such as a cancellation.
-            return logged.gave_up
-        # The service has already acted on what this attempt did. A harmless repeat recovers its outcome.
-        was_sent = logged.may_have_happened
-        if was_sent and call.restore.lost_since:
-            # Unless the attempt is known to have succeeded, its repeat may be the first request to arrive.
-            must_ask = call.takes_over_withdrawn and not call.restore.repeats_success and not call.restore.is_held
-            return UNWANTED if must_ask and call.is_unwanted and (yield from call.is_unwanted()) else None
+    restore = call.restore
+    logged = restore.logged
+    if logged is not None and logged.gave_up:  # The restore may have lost the cause too, such as a cancellation.
+        return logged.gave_up
+    # A gate comes before any repeat that may be the first request to arrive, because nothing would undo that.
+    may_act = not restore.is_held and not (restore.repeats_success and restore.lost_since)
+    if call.ask_gate is not None and may_act and (yield from call.ask_gate()):
+        return UNWANTED
+    # The service has already acted on what this attempt did. A harmless repeat recovers its outcome.
+    if logged is not None and logged.may_have_happened and restore.lost_since:
+        return None
     # A held stream may still lack the request that keeps the effect wanted, and giving up can't be taken back.
-    if call.restore.is_held:
+    if restore.is_held:
         return None
     if state is not None and ledger.is_open(state) and call.is_settled_by_repeat(state.record):
         return None  # The repeat takes the place of a lookup, and only the provider's answer can end the doubt.

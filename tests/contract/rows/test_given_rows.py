@@ -3,7 +3,7 @@
 import pytest
 
 from journal import Journal
-from tests.contract.rows.scripts import file_of, payout, states
+from tests.contract.rows.scripts import BY, file_of, payout, states
 from tests.support.threads import BackgroundCall, BlockingStub, wait_until
 
 WRONG = file_of(f"wrong-{number}" for number in range(30))
@@ -150,3 +150,26 @@ def test_older_file_is_refused_if_a_newer_one_has_overtaken_it(sync, overtake):
         overtake({"a": 2}, {"a": 3}, as_of=sync.now - 20, other_as_of=sync.now - 10)
 
     assert (sync.left({"a": 3}), sync.pushed) == ({}, [("a", 1), ("a", 3)])
+
+
+@pytest.mark.parametrize("next_file, state", [({}, "missing"), ({"a": None}, "uncertain")])
+def test_repeat_does_not_stand_in_for_the_lookup_of_a_row_that_is_not_wanted(payouts, next_file, state):
+    def intents(row):
+        return [payouts.pay(row, reconcile="repeat")] if row.data else []
+
+    payouts.bank_has = "keys"
+    payouts.fail(file_of("a"), "before", ("pay", "a"), TimeoutError, intents=intents)
+
+    assert payouts.left(next_file, intents=intents) == {"a": state}
+    assert payouts.paid == []
+
+
+def test_outdated_attempt_is_not_carried_on_for_a_version_that_an_operator_has_parked(payouts):
+    payouts.bank_has = "keys"
+    edited = {"a": payout(email="new@example.com")}
+    payouts.fail(file_of("a"), "before", ("pay", "a"), TimeoutError)
+    payouts.fail(edited, "before", ("pay", "a"), TimeoutError)
+    payouts.j.admin.park_event(payouts.name, list(payouts.j.read("a"))[-1].position, force=True, **BY)
+
+    assert payouts.run(edited).exit_status == 1
+    assert payouts.paid == []

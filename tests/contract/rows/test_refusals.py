@@ -162,6 +162,14 @@ def test_respelled_id_is_refused_although_the_old_one_was_removed_earlier(payout
     assert "'000417'" in payouts.refusal(file_of(["417"]))
 
 
+def test_giving_both_spellings_of_one_id_lets_no_other_respelling_through(payouts):
+    payouts.run(file_of(["0417", "0418", "0419"]))
+
+    message = payouts.refusal(file_of(["0417", "417", "418", "419", "0500", "500"]))
+
+    assert "'418' like '0418', '419' like '0419'." in message
+
+
 @pytest.mark.parametrize("old", [payout(), None], ids=["kept", "removed"])
 def test_giving_both_spellings_makes_them_two_rows(payouts, old):
     payouts.run(file_of(["000417"]))

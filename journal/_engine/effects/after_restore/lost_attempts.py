@@ -86,7 +86,7 @@ def _review(call: EffectCall, state: ledger.State | None, now: int, reader: stor
     if not restore.confirmed_at:
         return RestoreReview(restore.restore_id, must_wait=True)
     logged = logged_effects.pick(logged_rows)
-    if logged is not None and logged.gave_up == UNWANTED and call.takes_over_withdrawn:
+    if logged is not None and logged.gave_up == UNWANTED and call.ask_gate is not None:
         logged = _without_withdrawal(logged)
     is_forgotten = _is_forgotten(call, logged, now)
     has_given_up = logged is not None and logged.gave_up is not None
