@@ -8,7 +8,8 @@ from collections.abc import Collection, Container, Iterable
 from functools import partial
 from typing import Final
 
-_WHOLE_NUMBER: Final = re.compile(r"\+?0*(\d+)(?:\.0+)?")
+_WHOLE_NUMBER: Final = re.compile(r"\+?(\d+)(?:\.0+)?")
+_LEADING_ZEROS: Final = re.compile(r"(?<!\d)0+(?=\d)")
 
 
 def _without_spaces(text: str) -> str:
@@ -17,7 +18,8 @@ def _without_spaces(text: str) -> str:
 
 def _as_number(text: str) -> str:
     number = _WHOLE_NUMBER.fullmatch(text)
-    return number[1] if number else text
+    # A script may have built the ID from several cells, such as "2030-01/000417".
+    return _LEADING_ZEROS.sub("", number[1] if number else text)
 
 
 _FOLDS: Final = (partial(unicodedata.normalize, "NFKC"), _without_spaces, _as_number, str.casefold)

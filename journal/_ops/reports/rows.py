@@ -15,7 +15,7 @@ from journal._engine.consumers.progress.failures import WITHHELD
 from journal._engine.consumers.repairs import cursor_actions
 from journal._engine.consumers.repairs.cursor_actions import Indexes
 from journal._engine.effects import ledger
-from journal._engine.log import reading
+from journal._engine.log import reading, streams
 from journal.values.rows import LeftRow, RowState
 from recovery import Leftover
 
@@ -60,8 +60,14 @@ def _describe(indexes: Indexes, name: str, item: Leftover, reader: Reader) -> Le
 def find_held(indexes: Indexes, name: str, row_id: str, before: int, reader: Reader) -> int:
     """Return the position of an earlier version of a row that an operator has parked or dismissed, or 0."""
     index = cursor_actions.read_index(reader, name, indexes)
-    if not index.passed:
+    if not index.numbers:
         return 0
+    epoch = streams.read_epoch(reader, row_id)
+    if epoch.last_dropped or epoch.has_erasures:  # A dismissal outlasts its version, because the work may be done.
+        actions = cursor_actions.read_actions(reader, name)
+        for position, last in {each.position: each for each in actions if each.stream == row_id}.items():
+            if last.action == "dismiss" and position is not None and epoch.start < position < before:
+                return position
     earlier = (each.position for each in reading.envelopes(reader, row_id, 0) if each.position < before)
     lasts = cursor_actions.read_lasts(reader, name, earlier, index)
     return next((position for position, last in lasts.items() if is_hold(last)), 0)

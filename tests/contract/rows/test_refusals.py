@@ -128,6 +128,7 @@ def test_datetime_in_any_zone_is_compared_with_a_posix_time(sync):
 RESPELLINGS = [
     ("000417", "417"),
     ("417", "000417"),
+    ("2030-01/000417", "2030-01/417"),
     ("417", "417.0"),
     ("+4917012345", "4917012345"),
     ("Ann@example.com", "ann@example.com"),

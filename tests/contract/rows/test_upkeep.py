@@ -118,6 +118,17 @@ def test_row_whose_records_are_gone_is_not_paid_again_and_blocks_no_other(payout
 
 
 @pytest.mark.parametrize("delete", [compact, erase])
+def test_dismissed_row_without_any_attempt_is_not_paid_although_its_version_is_gone(payouts, delete):
+    payouts.kill(file_of("ba"), "after", ("pay", "b"))
+    payouts.run(file_of("b"))
+    payouts.j.admin.dismiss_stream("payouts", "a", **BY)
+    payouts.run(file_of("b"))
+    delete(payouts.j)
+
+    assert (payouts.left(file_of("a", 5)), payouts.paid) == ({"a": "parked"}, [("b", 100)])
+
+
+@pytest.mark.parametrize("delete", [compact, erase])
 def test_dismissed_rejection_is_not_paid_after_an_edit_although_its_version_is_gone(payouts, delete):
     (row,) = payouts.run({"a": payout(account="closed")}).left
     payouts.j.admin.dismiss_event("payouts", row.position, **BY)
