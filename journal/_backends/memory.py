@@ -59,34 +59,34 @@ class MemoryStore(storage.Store):
         return len(self._log)
 
     @_atomic
-    def get(self, keys: Sequence[bytes]) -> list[storage.Row | None]:
+    def get(self, keys: Sequence[bytes]) -> list[storage.StoredRow | None]:
         return [self._row(key) if key in self._rows else None for key in keys]
 
-    def peek(self, key: bytes) -> storage.Row | None:
+    def peek(self, key: bytes) -> storage.StoredRow | None:
         return self.get([key])[0]
 
     @_atomic
-    def scan(self, start: bytes, end: bytes, limit: int) -> list[storage.Row]:
+    def scan(self, start: bytes, end: bytes, limit: int) -> list[storage.StoredRow]:
         first = bisect.bisect_left(self._sorted_keys, start)
         rows = [self._row(key) for key in self._sorted_keys[first : first + limit] if key < end]
         return storage.LastPage(rows) if len(rows) < limit else rows
 
     @_atomic
-    def scan_back(self, start: bytes, end: bytes, limit: int) -> list[storage.Row]:
+    def scan_back(self, start: bytes, end: bytes, limit: int) -> list[storage.StoredRow]:
         stop = bisect.bisect_left(self._sorted_keys, end)
         return [self._row(key) for key in reversed(self._sorted_keys[max(stop - limit, 0) : stop]) if key >= start]
 
     @_atomic
-    def read_log(self, after: int, limit: int) -> list[storage.Row]:
-        return [storage.Row(b"", *entry) for entry in islice(self._records(after), limit)]
+    def read_log(self, after: int, limit: int) -> list[storage.StoredRow]:
+        return [storage.StoredRow(b"", *entry) for entry in islice(self._records(after), limit)]
 
     @_atomic
     def locate(self, ranges: Sequence[storage.KeyRange], limit: int) -> list[dict[bytes, int]]:
         return [{row.key: row.position for row in self.scan(start, end, limit)} for start, end in ranges]
 
     @_atomic
-    def read_records(self, positions: Sequence[int]) -> list[storage.Row]:
-        return [storage.Row(b"", *next(self._records(position - 1))) for position in positions]
+    def read_records(self, positions: Sequence[int]) -> list[storage.StoredRow]:
+        return [storage.StoredRow(b"", *next(self._records(position - 1))) for position in positions]
 
     def _records(self, after: int) -> Iterator[tuple[int, LogRecord]]:
         for index in range(after, len(self._log)):
@@ -182,12 +182,12 @@ class MemoryStore(storage.Store):
                 self._put(key, row[0], row[1] or None)
         return sequences
 
-    def _row(self, key: bytes) -> storage.Row:
+    def _row(self, key: bytes) -> storage.StoredRow:
         position, value = self._rows[key]
         return (
-            storage.Row(key, position, self._log[position - 1])
+            storage.StoredRow(key, position, self._log[position - 1])
             if value is None
-            else storage.Row(key, position, None, value)
+            else storage.StoredRow(key, position, None, value)
         )
 
     def _put(self, key: bytes, position: int, value: bytes | None = None) -> None:

@@ -57,7 +57,7 @@ formula. This is a `partial` so that it adds no Python frame to an append.
 """
 
 
-class Row(msgspec.Struct, Generic[Record_co], frozen=True, gc=False):
+class StoredRow(msgspec.Struct, Generic[Record_co], frozen=True, gc=False):
     """A row, or a record of the log (with an empty key).
 
     A `Reader` returns rows of any record type. Annotate them with the type that the table holds, as in
@@ -92,7 +92,7 @@ class OperationPage(msgspec.Struct, frozen=True):
     operations: list[bytes]
     through: int
     is_last: bool
-    epochs: list[Row] | None = None
+    epochs: list[StoredRow] | None = None
 
 
 class SpaceClass(IntEnum):
@@ -199,10 +199,10 @@ class Conflict(msgspec.Struct, frozen=True, gc=False):
     If the guard of an event did match, a remote store may leave out its payload.
     """
 
-    rows: dict[bytes, Row | None]
+    rows: dict[bytes, StoredRow | None]
 
     @classmethod
-    def of(cls, write: Write, rows: Sequence[Row | None]) -> Conflict:
+    def of(cls, write: Write, rows: Sequence[StoredRow | None]) -> Conflict:
         """Return the conflict of a write, given the current rows in the order of its guards."""
         return cls(dict(zip(write.guards, rows, strict=True)))
 
@@ -211,7 +211,7 @@ class Conflict(msgspec.Struct, frozen=True, gc=False):
         return [key for key, guard in guards.items() if not _matches(self.rows[key], guard)]
 
 
-def _matches(row: Row | None, guard: int) -> bool:
+def _matches(row: StoredRow | None, guard: int) -> bool:
     if row is None:
         return guard in (0, EMPTY_STREAM)
     return guard == (row.position if guard > EMPTY_STREAM else sequence_guard(int.from_bytes(row.value)))
@@ -237,7 +237,7 @@ class OwnerStatus(msgspec.Struct, frozen=True):
         return f"{self.host or 'localhost'}:{self.pid}"
 
 
-class LastPage(list[Row[Any]]):
+class LastPage(list[StoredRow[Any]]):
     """A result of `Reader.scan` that is known to reach the end of its range. That saves a remote store a read."""
 
 
@@ -247,19 +247,19 @@ class Reader(Protocol):
     def head(self) -> int:
         """Return the last position of the log, or 0."""
 
-    def get(self, keys: Sequence[bytes]) -> list[Row | None]:
+    def get(self, keys: Sequence[bytes]) -> list[StoredRow | None]:
         """Return the row for each key. Raise `CorruptRecordError` if one of them, or its record, may be corrupt."""
 
-    def scan(self, start: bytes, end: bytes, limit: int) -> list[Row]:
+    def scan(self, start: bytes, end: bytes, limit: int) -> list[StoredRow]:
         """Return the first rows with `start <= key < end`, corrupt ones included.
 
         A short list does not mark the end of the range. Only an empty list or a `LastPage` does.
         """
 
-    def scan_back(self, start: bytes, end: bytes, limit: int) -> list[Row]:
+    def scan_back(self, start: bytes, end: bytes, limit: int) -> list[StoredRow]:
         """Act like `scan`, but return the last rows, in descending order. A scan cannot resume at a corrupt row."""
 
-    def read_log(self, after: int, limit: int) -> list[Row]:
+    def read_log(self, after: int, limit: int) -> list[StoredRow]:
         """Return the next records, corrupt ones included. Only an empty list marks the end."""
 
     def locate(self, ranges: Sequence[KeyRange], limit: int) -> list[dict[bytes, int]]:
@@ -268,7 +268,7 @@ class Reader(Protocol):
         Raise `CorruptRecordError` if one of the rows may be corrupt.
         """
 
-    def read_records(self, positions: Sequence[int]) -> list[Row]:
+    def read_records(self, positions: Sequence[int]) -> list[StoredRow]:
         """Return the record at each of some sorted positions of the log, or the pruned record that covers it.
 
         The list may end early, but has at least one row. Corrupt records are included.
@@ -350,7 +350,7 @@ class Store(Reader, Protocol):
     def count(self, prefix: bytes) -> int:
         """Return the number of rows whose keys start with `prefix`."""
 
-    def peek(self, key: bytes) -> Row | None:
+    def peek(self, key: bytes) -> StoredRow | None:
         """Return an index row if it is available without waiting. `None` does not prove that it is absent."""
         return None
 
@@ -487,12 +487,12 @@ def read_ahead(reader: Reader, *functions: Callable[[Reader], Any]) -> Reader:
     return reader.prefetch(functions) if isinstance(reader, BatchReader) else reader
 
 
-def scan_all(reader: Reader, prefix: bytes) -> Iterator[Row]:
+def scan_all(reader: Reader, prefix: bytes) -> Iterator[StoredRow]:
     """Yield every row whose key starts with `prefix`, reading a page at a time."""
     return scan_range(reader, prefix, prefix_end(prefix))
 
 
-def scan_range(reader: Reader, start: bytes, end: bytes, page: int = PAGE_RECORDS) -> Iterator[Row]:
+def scan_range(reader: Reader, start: bytes, end: bytes, page: int = PAGE_RECORDS) -> Iterator[StoredRow]:
     """Yield every row with `start <= key < end`, reading `page` rows at a time."""
     while rows := reader.scan(start, end, page):
         yield from rows
@@ -501,7 +501,7 @@ def scan_range(reader: Reader, start: bytes, end: bytes, page: int = PAGE_RECORD
         start = rows[-1].key + b"\x00"
 
 
-def decode_row(row: Row, kind: type[T]) -> T:
+def decode_row(row: StoredRow, kind: type[T]) -> T:
     """Decode a data row. Raise `CorruptRecordError` if it is corrupt."""
     problem = row.problem
     if problem is None:
@@ -530,7 +530,7 @@ def count_records(reader: Reader, through: int) -> int:
     """
     if through < GAP_END_MIN:
         return through
-    rows: Iterator[Row[GapRecord]] = scan_range(reader, GAPS, GAPS + pack_u64(through + 1))
+    rows: Iterator[StoredRow[GapRecord]] = scan_range(reader, GAPS, GAPS + pack_u64(through + 1))
     return through - sum(row.position - row.record.first for row in rows if row.problem is None)
 
 
@@ -553,7 +553,7 @@ def operation_json(position: int, record: OperationRecord, sequence: int | None 
     return b"%b,%b]" % (json[:-1], record.metadata) if record.metadata else json
 
 
-def checked(rows: Iterable[Row]) -> Iterator[Row]:
+def checked(rows: Iterable[StoredRow]) -> Iterator[StoredRow]:
     """Yield scanned rows. Raise `CorruptRecordError` at a corrupt one."""
     for row in rows:
         if row.problem is not None:
@@ -561,12 +561,12 @@ def checked(rows: Iterable[Row]) -> Iterator[Row]:
         yield row
 
 
-def in_key_order(keys: Iterable[bytes], rows: Iterable[Row]) -> list[Row | None]:
+def in_key_order(keys: Iterable[bytes], rows: Iterable[StoredRow]) -> list[StoredRow | None]:
     """Return the row for each key, as `Reader.get` does. Raise `CorruptRecordError` if one of `rows` is corrupt."""
     found = {row.key: row for row in checked(rows)}
     return list(map(found.get, keys))
 
 
-def scan_valid(reader: Reader, start: bytes, end: bytes, page: int = PAGE_RECORDS) -> Iterator[Row]:
+def scan_valid(reader: Reader, start: bytes, end: bytes, page: int = PAGE_RECORDS) -> Iterator[StoredRow]:
     """Act like `scan_range`, but raise `CorruptRecordError` at a corrupt row."""
     return checked(scan_range(reader, start, end, page))

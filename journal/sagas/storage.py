@@ -104,11 +104,11 @@ def find_open(j: Journal, saga: SagaDefinition) -> list[str]:
     return j._read(read)
 
 
-def _scan_streams(reader: storage.Reader, saga: SagaDefinition) -> Iterator[storage.Row]:
+def _scan_streams(reader: storage.Reader, saga: SagaDefinition) -> Iterator[storage.StoredRow]:
     return storage.checked(storage.scan_all(reader, STREAMS + saga.reducer.prefix.encode()))
 
 
-def _is_ending(row: storage.Row) -> bool:
+def _is_ending(row: storage.StoredRow) -> bool:
     with suppress(msgspec.DecodeError):  # A compacted or erased event has no payload.
         return _decode_kind(getattr(row.record, "payload", b"")).kind in decisions.ENDINGS
     return False

@@ -36,8 +36,8 @@ from journal._base.storage import (
     Pending,
     Reader,
     Receipt,
-    Row,
     Store,
+    StoredRow,
     Write,
     prefix_end,
     read_together,
@@ -103,8 +103,8 @@ def test_store_assigns_positions_and_sequences(store: Store) -> None:
     receipts = commit(store, *[Write(records=records) for records in writes])
 
     assert [(receipt.position, receipt.sequences) for receipt in receipts] == [(1, [1, 2]), (3, [1]), (4, [3])]
-    assert store.get([STREAMS + b"a"]) == [Row(STREAMS + b"a", 4, None, pack_u64(3))]
-    assert store.read_log(3, 10) == [Row(b"", 4, replace(operation("a", "4"), sequence=3))]
+    assert store.get([STREAMS + b"a"]) == [StoredRow(STREAMS + b"a", 4, None, pack_u64(3))]
+    assert store.read_log(3, 10) == [StoredRow(b"", 4, replace(operation("a", "4"), sequence=3))]
     assert json.loads(store.read_operations("b", 0, 1).operations[0]) == ["b", 1, 3, "3", "ann", 5, "3", False, 1]
 
 
@@ -145,7 +145,7 @@ def test_failed_guard_writes_nothing_and_returns_the_current_rows(store: Store) 
 
     _, conflict, last = commit(store, Write(guards, [event(INTENT)]), loser, Write(records=[operation("a", "1")]))
 
-    assert conflict == Conflict({EFFECTS + KEY: None, OPEN + KEY: Row(OPEN + KEY, 1, event(INTENT))})
+    assert conflict == Conflict({EFFECTS + KEY: None, OPEN + KEY: StoredRow(OPEN + KEY, 1, event(INTENT))})
     assert (last.position, store.get([CURSORS + b"c"])) == (2, [None])
 
 
@@ -190,7 +190,7 @@ def test_conflicts_leave_no_gaps_in_positions_or_sequences(store: Store) -> None
 
     results = commit(store, *[Write(guards, [operation(name, str(n))]) for n, (guards, name) in enumerate(appends)])
 
-    conflict = Conflict({EFFECTS + KEY: None, OPEN + KEY: Row(OPEN + KEY, 1, event(INTENT))})
+    conflict = Conflict({EFFECTS + KEY: None, OPEN + KEY: StoredRow(OPEN + KEY, 1, event(INTENT))})
     places = [
         result if type(result) is Conflict else (result.position, min(result.sequences, default=0))
         for result in results
@@ -234,7 +234,7 @@ def test_decision_that_raises_fails_alone(store: Store, error: BaseException) ->
 def test_data_row_has_the_head_after_its_write(store: Store) -> None:
     commit(store, Write(records=[operation("a", "1"), operation("a", "2")], rows=[(CURSORS + b"c", b"")]))
 
-    assert store.get([CURSORS + b"c"]) == [Row(CURSORS + b"c", 2)]
+    assert store.get([CURSORS + b"c"]) == [StoredRow(CURSORS + b"c", 2)]
     commit(store, Write(rows=[(CURSORS + b"c", None), (CURSORS + b"absent", None)]))
     assert list(scan_all(store, CURSORS)) == []
 
@@ -309,7 +309,7 @@ def test_pruned_records_merge_up_to_a_tombstone_or_the_last_record(store: Store,
 
     assert runs(store) == [(2, 4), (5, 6), (7, 7)]
     assert [row.position for row in store.read_log(2, 2)] == [4, 6]
-    assert store.get([PRUNED + bytes(16)]) == [Row(PRUNED + bytes(16), 4, PrunedRecord(2, 6, bytes(16)))]
+    assert store.get([PRUNED + bytes(16)]) == [StoredRow(PRUNED + bytes(16), 4, PrunedRecord(2, 6, bytes(16)))]
 
 
 def test_read_records_returns_the_run_that_covers_a_pruned_position(store: Store) -> None:

@@ -189,7 +189,7 @@ class _LmdbTarget:
                     lambda snapshot, keys: [*map(snapshot.delete, keys)], dict(rows).keys() - transfer.LOCAL_KEYS
                 )
 
-    def put_rows(self, rows: list[storage.Row]) -> None:
+    def put_rows(self, rows: list[storage.StoredRow]) -> None:
         items = [
             (row.key, lmdb_format.with_checksum(row.key, packing.pack_u64(row.position) + row.value)) for row in rows
         ]
@@ -199,7 +199,7 @@ class _LmdbTarget:
         self._write(partial(levels.save, level=LEVEL, has_mirror=False))
 
     def put_mark(self, mark: MoveRow) -> None:
-        self.put_rows([storage.Row(tables.MOVE_KEY, 0, value=packing.encode(mark))])
+        self.put_rows([storage.StoredRow(tables.MOVE_KEY, 0, value=packing.encode(mark))])
         self._flush()
 
     def delete_mark(self) -> None:

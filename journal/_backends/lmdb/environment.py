@@ -23,7 +23,7 @@ import lmdb
 
 from journal._backends.lmdb import locking, paths, platform_guards
 from journal._backends.lmdb.reader import Snapshot
-from journal._base.storage import CLOSED, Row
+from journal._base.storage import CLOSED, StoredRow
 from journal._base.support import files, locks, processes, system
 from journal._base.support.generics import T
 from journal._base.support.sizes import MAP_BYTES_MIN
@@ -409,7 +409,7 @@ class SharedEnvironment(Environment):
         self.closed_reason = self.closed_reason or f"its {os.path.basename(path)} was replaced or deleted while open"
         raise JournalClosedError(self.directory, self.closed_reason)
 
-    def peek(self, key: bytes) -> Row | None:
+    def peek(self, key: bytes) -> StoredRow | None:
         """Call `Snapshot.peek`. Every effect starts here, so the common case bypasses `run`."""
         flag = self.thread.in_transaction
         if not (self.readonly or flag.locked()):

@@ -76,7 +76,7 @@ class Snapshot(msgspec.Struct):
             raise CorruptRecordError(None, "the end of the log cannot be found")
         return head, value[lmdb_format.LINK]
 
-    def peek(self, key: bytes) -> storage.Row | None:
+    def peek(self, key: bytes) -> storage.StoredRow | None:
         """Return an index row, or `None` if it is absent or corrupt. Use `get` to distinguish the two."""
         value = self.txn.get(key)
         if value is None or not lmdb_format.is_valid(key, value):
@@ -84,19 +84,19 @@ class Snapshot(msgspec.Struct):
         (row,) = self.load([(key, value)])
         return None if row.problem else row
 
-    def get(self, keys: Sequence[bytes]) -> list[storage.Row | None]:
+    def get(self, keys: Sequence[bytes]) -> list[storage.StoredRow | None]:
         """Return the row for each key."""
         return storage.in_key_order(keys, self.load(self.search(keys).items()))
 
-    def scan(self, start: bytes, end: bytes, limit: int) -> list[storage.Row]:
+    def scan(self, start: bytes, end: bytes, limit: int) -> list[storage.StoredRow]:
         """Return the first rows in a range."""
         return self.load(self.rows(start, end, limit), storage.PAGE_BYTES_MAX)
 
-    def scan_back(self, start: bytes, end: bytes, limit: int) -> list[storage.Row]:
+    def scan_back(self, start: bytes, end: bytes, limit: int) -> list[storage.StoredRow]:
         """Return the last rows in a range, in descending order."""
         return self.load(self._last_rows(start, end, limit), storage.PAGE_BYTES_MAX)
 
-    def read_log(self, after: int, limit: int) -> list[storage.Row]:
+    def read_log(self, after: int, limit: int) -> list[storage.StoredRow]:
         """Return the next records."""
         return [_log_row(position, value) for position, value in self.log(after, limit).items()]
 
@@ -110,7 +110,7 @@ class Snapshot(msgspec.Struct):
             found.append({key: lmdb_format.from_bytes(value[:8]) for key, value in items})
         return found
 
-    def read_records(self, positions: Sequence[int]) -> list[storage.Row]:
+    def read_records(self, positions: Sequence[int]) -> list[storage.StoredRow]:
         """Return the records at the first of some positions."""
         rows = []
         size = 0
@@ -262,15 +262,15 @@ class Snapshot(msgspec.Struct):
                 found[key] = value
         return found
 
-    def load(self, items: Iterable[Item], bytes_max: float = float("inf")) -> list[storage.Row]:
+    def load(self, items: Iterable[Item], bytes_max: float = float("inf")) -> list[storage.StoredRow]:
         """Convert checked rows to `Row` objects and fetch their records. Stop after `bytes_max` bytes of records."""
-        rows: list[storage.Row] = []
+        rows: list[storage.StoredRow] = []
         get = self.txn.get
         for key, value in items:
             position = lmdb_format.from_bytes(value[:8])
             if not value or key[0] not in _RECORD_TABLES:
                 rows.append(
-                    storage.Row(
+                    storage.StoredRow(
                         key=key,
                         position=position,
                         record=None,
@@ -285,11 +285,13 @@ class Snapshot(msgspec.Struct):
                 data = self.log_value(position)
             record = lmdb_format.decode_value(data)
             if isinstance(record, str):
-                rows.append(storage.Row(key, position, problem=record))
+                rows.append(storage.StoredRow(key, position, problem=record))
             elif getattr(record, "key", None) == key[1:] or key in index_keys(record):  # The first is cheaper.
-                rows.append(storage.Row(key, position, record))
+                rows.append(storage.StoredRow(key, position, record))
             else:
-                rows.append(storage.Row(key, position, problem="it does not match the index row that points to it"))
+                rows.append(
+                    storage.StoredRow(key, position, problem="it does not match the index row that points to it")
+                )
             bytes_max -= len(data)
             if bytes_max <= 0:
                 break
@@ -407,7 +409,7 @@ class Snapshot(msgspec.Struct):
         value: bytes = self.txn.get(key, b"")
         if lmdb_format.is_valid(key, value) and value[0] == lmdb_format.OPERATION_MARK:
             return value[lmdb_format.OPERATION]
-        (row,) = self.read_log(position - 1, 1) or [storage.Row(b"", position, problem=storage.MISSING)]
+        (row,) = self.read_log(position - 1, 1) or [storage.StoredRow(b"", position, problem=storage.MISSING)]
         if type(row.record) is PrunedRecord:
             return None
         if type(row.record) is OperationRecord:  # A corrupt key nearby has hidden it from `get`.
@@ -478,9 +480,13 @@ class Snapshot(msgspec.Struct):
         return storage.OperationPage(operations, after, True)
 
 
-def _log_row(position: int, value: bytes | str) -> storage.Row:
+def _log_row(position: int, value: bytes | str) -> storage.StoredRow:
     record = lmdb_format.decode_value(value)
-    return storage.Row(b"", position, problem=record) if isinstance(record, str) else storage.Row(b"", position, record)
+    return (
+        storage.StoredRow(b"", position, problem=record)
+        if isinstance(record, str)
+        else storage.StoredRow(b"", position, record)
+    )
 
 
 def _keys_until_valid(rows: Iterable[Item]) -> list[bytes]:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from journal._base.codec.keys import decode_key, key_text
 from journal._base.format.records import LogRecord, OperationRecord, StepRecord, StoredEffectEvent, decode_body, kind_of
 from journal._base.format.tables import index_keys
-from journal._base.storage import MISSING, Row, operation_json
+from journal._base.storage import MISSING, StoredRow, operation_json
 
 PackedRow = tuple[bytes, int, bytes | None, int | None, int | None, bytes | None]
 """A row as the SQL function `pack_row` returns it: `(key, position, value, sequence, checksum, encoded record)`.
@@ -80,20 +80,22 @@ def load_operations(page: list[PackedRow]) -> list[bytes]:
     return operations
 
 
-def load_row(packed: PackedRow) -> Row:
+def load_row(packed: PackedRow) -> StoredRow:
     """Decode and check a row or a log record."""
     key, position, value, sequence, checksum, body = packed
     if value is not None:
-        return Row(key, position, None, value)
+        return StoredRow(key, position, None, value)
     if body is None or checksum not in (None, crc32(body)):
-        return Row(key, position, problem=MISSING if body is None else "its checksum is wrong")
+        return StoredRow(key, position, problem=MISSING if body is None else "its checksum is wrong")
     try:
         record = decode_body(body)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        return Row(key, position, problem=f"it cannot be decoded ({error})")
+        return StoredRow(key, position, problem=f"it cannot be decoded ({error})")
     if key and key not in index_keys(record):
-        return Row(key, position, problem="the index row points to another record")
-    return Row(key, position, replace(record, sequence=sequence or 0) if type(record) is OperationRecord else record)
+        return StoredRow(key, position, problem="the index row points to another record")
+    return StoredRow(
+        key, position, replace(record, sequence=sequence or 0) if type(record) is OperationRecord else record
+    )
 
 
 def pack_row(

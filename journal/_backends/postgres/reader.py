@@ -18,7 +18,7 @@ from journal._base.storage import (
     KeyRange,
     LastPage,
     OperationPage,
-    Row,
+    StoredRow,
     in_key_order,
     key_range,
     operation_json,
@@ -51,20 +51,20 @@ class QueryReader(ABC):
     def head(self) -> int:
         return int(self.fetch(HEAD_QUERY, ()))
 
-    def get(self, keys: Sequence[bytes]) -> list[Row | None]:
+    def get(self, keys: Sequence[bytes]) -> list[StoredRow | None]:
         if not keys:
             return []
         query = query_for_key(keys[0]) if len(keys) == 1 else encode_query("get", keys=keys)
         return in_key_order(keys, map(load_row, self.fetch(query, map(key_range, keys))))
 
-    def scan(self, start: bytes, end: bytes, limit: int) -> list[Row]:
+    def scan(self, start: bytes, end: bytes, limit: int) -> list[StoredRow]:
         return self._scan("scan", start, end, limit)
 
-    def scan_back(self, start: bytes, end: bytes, limit: int) -> list[Row]:
+    def scan_back(self, start: bytes, end: bytes, limit: int) -> list[StoredRow]:
         rows = self._scan("scan_back", start, end, limit)
         return type(rows)(reversed(rows))
 
-    def _scan(self, method: str, start: bytes, end: bytes, limit: int) -> list[Row]:
+    def _scan(self, method: str, start: bytes, end: bytes, limit: int) -> list[StoredRow]:
         query = _cached_query(method, low=start, high=end, count=limit)
         page: list[PackedRow] = self.fetch(query, [(start, end)])
         rows = map(load_row, page)
@@ -72,11 +72,11 @@ class QueryReader(ABC):
             return LastPage(rows)
         return list(rows)
 
-    def read_log(self, after: int, limit: int) -> list[Row]:
+    def read_log(self, after: int, limit: int) -> list[StoredRow]:
         rows = []
         for row in map(load_row, self.fetch(encode_query("log", position=after, count=limit), [(b"", b"\xff")])):
             missing = unreadable_positions(after, first_position(row.position, row.record))
-            rows += [Row(b"", position, problem=MISSING) for position in missing[:limit]]
+            rows += [StoredRow(b"", position, problem=MISSING) for position in missing[:limit]]
             rows.append(row)
             after = row.position
         return rows[:limit]
@@ -90,7 +90,7 @@ class QueryReader(ABC):
             found[number - 1][key] = position
         return found
 
-    def read_records(self, positions: Sequence[int]) -> list[Row]:
+    def read_records(self, positions: Sequence[int]) -> list[StoredRow]:
         page = list(map(load_row, self.fetch(encode_query("records", positions=positions), [(b"", b"\xff")])))
         ends = [row.position for row in page]
         rows = []
@@ -99,7 +99,7 @@ class QueryReader(ABC):
                 break
             row = page[bisect_left(ends, position)]
             first = first_position(row.position, row.record)
-            rows.append(row if first <= position else Row(b"", position, problem=MISSING))
+            rows.append(row if first <= position else StoredRow(b"", position, problem=MISSING))
         return rows
 
     def read_operations(

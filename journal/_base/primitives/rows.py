@@ -8,7 +8,7 @@ from itertools import islice
 from typing import Any, Final, TypeVar
 
 from journal._base import storage as store
-from journal._base.storage import Reader, Row, SpaceClass, Write
+from journal._base.storage import Reader, SpaceClass, StoredRow, Write
 from journal._base.support.generics import T
 
 KEYS_PER_READ: Final = 2_048
@@ -28,9 +28,9 @@ def pages(items: Iterable[T], size: int = store.PAGE_RECORDS) -> Iterator[list[T
         yield page
 
 
-def get_all(reader: Reader, wanted: Iterable[bytes]) -> dict[bytes, Row[Any] | None]:
+def get_all(reader: Reader, wanted: Iterable[bytes]) -> dict[bytes, StoredRow[Any] | None]:
     """Read any number of rows, by key."""
-    found: dict[bytes, Row[Any] | None] = {}
+    found: dict[bytes, StoredRow[Any] | None] = {}
     for page in pages(dict.fromkeys(wanted), KEYS_PER_READ):
         found.update(zip(page, reader.get(page), strict=True))
     return found
@@ -57,7 +57,7 @@ def rehearse(reader: Reader, read: Callable[[Any, _Item], object], items: Iterab
             reader.rehearse([partial(read_item, item) for item in page])
 
 
-def all_rows(reader: Reader, prefix: bytes) -> list[Row[Any]]:
+def all_rows(reader: Reader, prefix: bytes) -> list[StoredRow[Any]]:
     """Read all rows with a prefix."""
     return list(store.checked(store.scan_all(reader, prefix)))
 

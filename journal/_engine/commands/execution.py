@@ -45,7 +45,7 @@ from journal._base.primitives.requests import (
     Steps,
 )
 from journal._base.primitives.validation import check_not_generator, check_stream, is_coroutine_function
-from journal._base.storage import Conflict, KeyRange, NotEmptyError, Reader, Receipt, Row, Write, read_together
+from journal._base.storage import Conflict, KeyRange, NotEmptyError, Reader, Receipt, StoredRow, Write, read_together
 from journal._base.support.generics import T
 from journal._base.support.sizes import ACTOR_BYTES_MAX, OP_ID_BYTES_MAX
 from journal._base.support.times import to_datetime
@@ -260,7 +260,7 @@ def _find_command(stored: CommandOutcome) -> object:
     return found
 
 
-def read_event_rows(reader: Reader, step: Row[StepRecord]) -> list[Row]:
+def read_event_rows(reader: Reader, step: StoredRow[StepRecord]) -> list[StoredRow]:
     """Return each event of a command whose step is not erased, or the pruned record that has replaced the event."""
     positions = event_positions(step)
     by_position = dict(records_at(reader, positions))
@@ -382,7 +382,7 @@ class CommandCall(msgspec.Struct):
         modules = {module, self.function.__module__} - SCRIPT_MODULES
         return len(modules) <= 1 and request == self.request
 
-    def check_retry(self, step: Row[StepRecord]) -> None:
+    def check_retry(self, step: StoredRow[StepRecord]) -> None:
         """Raise `IdentityConflictError` unless this call repeats the stored one."""
         stored = decode_outcome(step.record.value)
         if self.is_same_command(stored.module, step.record.request):
@@ -393,7 +393,7 @@ class CommandCall(msgspec.Struct):
             return
         raise IdentityConflictError("", self.key, step.position)
 
-    def read_events(self, step: Row[StepRecord], reader: Reader) -> Results:
+    def read_events(self, step: StoredRow[StepRecord], reader: Reader) -> Results:
         """Return all events of the stored call. Raise `EffectPrunedError` if `forget_events` has deleted any."""
         if step.record.value == ERASED:
             raise EffectPrunedError(self.step_key, step.position)

@@ -9,7 +9,7 @@ from journal._base.codec.keys import encode_key
 from journal._base.format.records import CLEARED, StoredEffectEvent
 from journal._base.primitives.requests import Acquire, Context, Read, Steps
 from journal._base.primitives.validation import check_reason
-from journal._base.storage import Decision, Reader, Receipt, Row, Write
+from journal._base.storage import Decision, Reader, Receipt, StoredRow, Write
 from journal._engine.effects import tombstones
 from journal._engine.effects.duplicates import DUPLICATE, duplicated_keys
 from journal._engine.effects.ledger import advance, follow, is_handled, read_state, record_of, row_keys
@@ -52,13 +52,13 @@ def clear_effect(ctx: Context, key: Any, reason: Any) -> Steps[None]:
             lease.release()
 
 
-def _unless_duplicated(key: Any, state: Row, write: Write, reader: Reader, _: Any) -> Write:
+def _unless_duplicated(key: Any, state: StoredRow, write: Write, reader: Reader, _: Any) -> Write:
     if state.record.key in duplicated_keys(reader):
         raise EffectConflictError(key, f"it {DUPLICATE}", record_of(state))
     return write
 
 
-def reject_in_flight(ctx: Context, key: Any, state: Row) -> Steps[None]:
+def reject_in_flight(ctx: Context, key: Any, state: StoredRow) -> Steps[None]:
     """Raise `EffectInFlightError` if some process is running the effect."""
     if owner := (yield from running_owner(ctx, state)):
         raise EffectInFlightError(key, owner.pid, record_of(state), owner.host)

@@ -9,7 +9,7 @@ from journal._base.format import packing, records
 from journal._base.format.records import StoredEffectEvent
 from journal._base.format.tables import PENDING_OUTCOMES
 from journal._base.primitives.rows import all_rows
-from journal._base.storage import Reader, Row
+from journal._base.storage import Reader, StoredRow
 from journal._engine.effects import ledger
 from journal._engine.effects.reading import read_effects, read_events, read_late_events
 
@@ -21,7 +21,7 @@ DUPLICATE: Final = (
 
 def read_duplicates(
     reader: Reader, encoded_key: bytes | None = None
-) -> Iterator[tuple[Row[StoredEffectEvent], Row[StoredEffectEvent]]]:
+) -> Iterator[tuple[StoredRow[StoredEffectEvent], StoredRow[StoredEffectEvent]]]:
     """Yield the late success and the effect's state, for each known duplicate that no operator has acknowledged."""
     pending = read_pending(reader, encoded_key)
     states = read_effects(reader, [row.record.key for row in pending])
@@ -38,7 +38,7 @@ def duplicated_keys(reader: Reader) -> set[bytes]:
     return {state.record.key for _, state in read_duplicates(reader)}
 
 
-def _was_cleared(reader: Reader, late: Row[StoredEffectEvent], state: Row[StoredEffectEvent]) -> bool:
+def _was_cleared(reader: Reader, late: StoredRow[StoredEffectEvent], state: StoredRow[StoredEffectEvent]) -> bool:
     """Return whether `clear_effect` has allowed another run when the late success was already in the history."""
     if late.record.first_at == state.record.first_at:
         return False
@@ -46,7 +46,7 @@ def _was_cleared(reader: Reader, late: Row[StoredEffectEvent], state: Row[Stored
     return any(entry.phase is records.CLEARED for entry in later)
 
 
-def _was_adopted(reader: Reader, late: Row[StoredEffectEvent], state: Row[StoredEffectEvent]) -> bool:
+def _was_adopted(reader: Reader, late: StoredRow[StoredEffectEvent], state: StoredRow[StoredEffectEvent]) -> bool:
     """Return whether an operator has responded to a late success by changing a failed effect to accepted."""
     is_resolved = state.record.phase is records.ACCEPTED and state.record.via is records.VIA_RESOLVE
     if not is_resolved or state.position < late.position:
@@ -61,13 +61,13 @@ def has_late_success(reader: Reader, entry: StoredEffectEvent) -> bool:
     return any(is_success(late) and late.first_at == entry.first_at for late in reported)
 
 
-def read_pending(reader: Reader, encoded_key: bytes | None = None) -> list[Row[StoredEffectEvent]]:
+def read_pending(reader: Reader, encoded_key: bytes | None = None) -> list[StoredRow[StoredEffectEvent]]:
     """Read the late outcomes that have not been dealt with: those of one effect, or all."""
     prefix = PENDING_OUTCOMES if encoded_key is None else PENDING_OUTCOMES + packing.digest(encoded_key)
     return all_rows(reader, prefix)
 
 
-def is_duplicate(late: StoredEffectEvent, state: Row[StoredEffectEvent]) -> bool:
+def is_duplicate(late: StoredEffectEvent, state: StoredRow[StoredEffectEvent]) -> bool:
     """Return whether a success contradicts a recorded failure, or its effect may have had a forbidden second run."""
     if state.record.phase is records.CLEARED:
         return False

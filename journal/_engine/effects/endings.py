@@ -13,7 +13,7 @@ from journal._base.codec.errors import ValueRejectedError
 from journal._base.format.records import ACCEPTED, FAILED, RELEASED, VIA_RUN, Phase, StoredEffectEvent
 from journal._base.format.tables import OPEN, shorten
 from journal._base.primitives.requests import CallbackError, CallbackExit, Lease, Log, Steps
-from journal._base.storage import Decision, Reader, Row, Write
+from journal._base.storage import Decision, Reader, StoredRow, Write
 from journal._base.support.redaction import error_text
 from journal._base.support.times import to_due_datetime
 from journal._engine.effects import late_records, ledger
@@ -79,7 +79,7 @@ def withdraw_later(progress: Progress, error: JournalUnavailableError) -> None:
     """If the intent may have been committed despite `error`, queue a record that shows that it never ran."""
     intent, progress.open_intent = progress.open_intent, None
     if intent is not None and error.may_have_committed:
-        withdrawal = _ending(Row(b"", 0, intent), FAILED, intent.at, "not-started", None)
+        withdrawal = _ending(StoredRow(b"", 0, intent), FAILED, intent.at, "not-started", None)
         late_records.postpone(progress.call.ctx, intent, withdrawal)
 
 
@@ -169,13 +169,13 @@ def end_intent(progress: Progress, phase: Phase, reason: _Reason, error: BaseExc
         if is_unrecorded_failure and intent is not None:
             # An operator or another host may have marked the effect as uncertain before we could withdraw its intent.
             # Only we know that it never ran. Add that as a late record, or the attempt would seem to be unfinished.
-            late_records.postpone(ctx, intent, ending(Row(b"", 0, intent)))
+            late_records.postpone(ctx, intent, ending(StoredRow(b"", 0, intent)))
     except Exception as failure:  # noqa: BLE001 - the caller raises the error that came first
         state = progress.started
         is_server_error = ctx.store.is_remote and isinstance(failure, JournalError)
         can_commit_later = is_server_error or isinstance(failure, TEMPORARY_ERRORS)
         if intent is not None and can_commit_later:
-            late_records.postpone(ctx, intent, ending(Row(b"", 0, intent)))
+            late_records.postpone(ctx, intent, ending(StoredRow(b"", 0, intent)))
         elif state is not None and phase is RELEASED:
             # The store still has an open intent with a live owner, so other processes will wait until this handle
             # closes. Remember the release, or our own next call would mistake the attempt for a crash.
@@ -189,7 +189,7 @@ def with_unrecorded_release(call: EffectCall, state: State) -> State:
     """Return the release that `end_intent` failed to commit after `state`, or else `state`."""
     entry = call.ctx.unrecorded.get(call.encoded_key)
     if entry is not None and entry.previous == state.position:
-        return Row(state.key, state.position, entry)
+        return StoredRow(state.key, state.position, entry)
     call.ctx.unrecorded.pop(call.encoded_key, None)
     return state
 

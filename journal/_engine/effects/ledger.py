@@ -22,7 +22,7 @@ from journal._base.support.times import to_datetime
 from journal.errors import CorruptRecordError, EffectFailedError, EffectPrunedError, Key
 from journal.values import EffectEvent, EffectPhase, EffectRecord
 
-State = storage.Row[records.StoredEffectEvent]
+State = storage.StoredRow[records.StoredEffectEvent]
 
 OUTCOME: Final = storage.SpaceClass.OUTCOME
 """Lets the write that ends an attempt use the space that is kept for a full disk."""
@@ -294,7 +294,7 @@ def state_after(result: storage.Receipt | storage.Conflict) -> State | None:
     *earlier, last = result.write.records
     if not isinstance(last, records.StoredEffectEvent):
         raise InvalidTransitionError(f"the write of an effect ends with a {type(last).__name__}")
-    return storage.Row(b"", result.position + len(earlier), last)
+    return storage.StoredRow(b"", result.position + len(earlier), last)
 
 
 def row_keys(encoded_key: bytes) -> tuple[bytes, bytes, bytes]:
@@ -317,7 +317,7 @@ def read_state(reader: storage.Reader, encoded_key: bytes) -> State | None:
         raise CorruptRecordError(error.position, error.reason, decode_key(encoded_key)) from error
 
 
-def pick_state(rows: Sequence[storage.Row | None], encoded_key: bytes) -> State | None:
+def pick_state(rows: Sequence[storage.StoredRow | None], encoded_key: bytes) -> State | None:
     """Return the row of an effect's last record, or `None`. Raise `EffectPrunedError` if the effect was pruned.
 
     `rows` has the effect's rows in the tables `EFFECTS`, `PRUNED` and `OPEN`, in that order.

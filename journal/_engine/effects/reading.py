@@ -19,7 +19,7 @@ from journal._base.format.records import CLEARED, FAILED, UNCERTAIN, StoredEffec
 from journal._base.format.tables import EFFECTS, LATE_OUTCOMES, NAME_BYTES_MAX, OPEN, PHASES, superseded
 from journal._base.primitives.rows import all_rows, get_all
 from journal._base.primitives.validation import check_limit
-from journal._base.storage import Reader, Row
+from journal._base.storage import Reader, StoredRow
 from journal._engine.effects.ledger import (
     PERMANENT_FAILURE,
     REPEATS_SUCCESS,
@@ -63,8 +63,8 @@ def history(reader: storage.Reader, key: Key) -> list[EffectEvent]:
 def read_current_events(
     reader: storage.Reader,
     encoded_key: bytes,
-    read: Callable[[storage.Reader, bytes], storage.Row[StoredEffectEvent] | None],
-) -> list[storage.Row[StoredEffectEvent]]:
+    read: Callable[[storage.Reader, bytes], storage.StoredRow[StoredEffectEvent] | None],
+) -> list[storage.StoredRow[StoredEffectEvent]]:
     """Read an effect's records, newest first. `read` reads its state, like `read_state`."""
     while (state := read(reader, encoded_key)) is not None:
         try:
@@ -77,20 +77,24 @@ def read_current_events(
     return []
 
 
-def read_effects(reader: Reader, encoded_keys: Sequence[bytes]) -> list[Row[records.StoredEffectEvent] | None]:
+def read_effects(reader: Reader, encoded_keys: Sequence[bytes]) -> list[StoredRow[records.StoredEffectEvent] | None]:
     """Read the state of each effect, or `None` if it is new or pruned."""
     wanted = [row_keys(key) for key in encoded_keys]
     rows = get_all(reader, [key for closed, _, opened in wanted for key in (closed, opened)])
     return [rows[closed] or rows[opened] for closed, _, opened in wanted]
 
 
-def read_late_events(reader: storage.Reader, encoded_key: bytes | None = None) -> list[storage.Row[StoredEffectEvent]]:
+def read_late_events(
+    reader: storage.Reader, encoded_key: bytes | None = None
+) -> list[storage.StoredRow[StoredEffectEvent]]:
     """Read the `late` records of one key, or of all keys."""
     prefix = LATE_OUTCOMES if encoded_key is None else LATE_OUTCOMES + packing.digest(encoded_key)
     return all_rows(reader, prefix)
 
 
-def read_events(reader: storage.Reader, state: storage.Row[StoredEffectEvent]) -> list[storage.Row[StoredEffectEvent]]:
+def read_events(
+    reader: storage.Reader, state: storage.StoredRow[StoredEffectEvent]
+) -> list[storage.StoredRow[StoredEffectEvent]]:
     """Read an effect's records, from the given one back to the first."""
     rows, key = [state], state.record.key
     while position := superseded(rows[-1].position, rows[-1].record):
@@ -103,14 +107,14 @@ def read_events(reader: storage.Reader, state: storage.Row[StoredEffectEvent]) -
     return rows
 
 
-def had_permanent_failure(reader: storage.Reader, state: storage.Row[StoredEffectEvent] | None) -> bool:
+def had_permanent_failure(reader: storage.Reader, state: storage.StoredRow[StoredEffectEvent] | None) -> bool:
     """Return whether an effect is open, and has failed permanently since an attempt that may have happened."""
     reasons = _reasons_while_open(reader, state)
     return PERMANENT_FAILURE in reasons or UNCONFIRMED in reasons
 
 
 def last_permanent_failure(
-    reader: storage.Reader, state: storage.Row[StoredEffectEvent] | None
+    reader: storage.Reader, state: storage.StoredRow[StoredEffectEvent] | None
 ) -> StoredEffectEvent | None:
     """Return the last record of a `permanent` exception since the key was new, even if an operator has overruled it."""
     if state is None:
@@ -124,12 +128,12 @@ def last_permanent_failure(
     return None
 
 
-def has_lost_success(reader: storage.Reader, state: storage.Row[StoredEffectEvent]) -> bool:
+def has_lost_success(reader: storage.Reader, state: storage.StoredRow[StoredEffectEvent]) -> bool:
     """Return whether an effect has been open since an attempt began to repeat its logged success."""
     return REPEATS_SUCCESS in _reasons_while_open(reader, state)
 
 
-def _reasons_while_open(reader: storage.Reader, state: storage.Row[StoredEffectEvent] | None) -> set[str | None]:
+def _reasons_while_open(reader: storage.Reader, state: storage.StoredRow[StoredEffectEvent] | None) -> set[str | None]:
     if state is None:
         return set()
     open_rows = takewhile(is_open, read_events(reader, state))
@@ -147,7 +151,7 @@ def effect_pages(
     return _record_pages(pages, phase, check_limit(limit))
 
 
-def state_pages(reader: storage.Reader) -> Iterator[list[storage.Row[StoredEffectEvent]]]:
+def state_pages(reader: storage.Reader) -> Iterator[list[storage.StoredRow[StoredEffectEvent]]]:
     """Iterate over pages of all effects' states in key order. Nothing is decoded, and corrupt rows are included."""
     return filter(None, _scan_effects(reader, _TABLES_BY_PHASE[None], b"", b""))
 
@@ -159,12 +163,12 @@ def unfinished_pages(reader: storage.Reader, prefix: Key | None) -> Iterator[lis
     return _record_pages(unfinished, None, sys.maxsize)
 
 
-def _is_unfinished(row: storage.Row[StoredEffectEvent]) -> bool:
+def _is_unfinished(row: storage.StoredRow[StoredEffectEvent]) -> bool:
     return row.problem is not None or not row.record.is_finished_failure
 
 
 def _record_pages(
-    pages: Iterator[list[storage.Row[StoredEffectEvent]]], phase: EffectPhase | None, left: int
+    pages: Iterator[list[storage.StoredRow[StoredEffectEvent]]], phase: EffectPhase | None, left: int
 ) -> Iterator[list[EffectRecord]]:
     while left and (rows := next(pages, None)) is not None:
         found = (each for each in map(checked_record, rows) if each and phase in (None, each.phase))
@@ -173,7 +177,7 @@ def _record_pages(
             yield records
 
 
-def checked_record(row: storage.Row[StoredEffectEvent]) -> EffectRecord | None:
+def checked_record(row: storage.StoredRow[StoredEffectEvent]) -> EffectRecord | None:
     """Return the record for a scanned row. Raise `CorruptRecordError`, with the key if known, if it is corrupt."""
     if row.problem is not None:
         key = effect_key_of(row)
@@ -181,7 +185,7 @@ def checked_record(row: storage.Row[StoredEffectEvent]) -> EffectRecord | None:
     return record_of(row)
 
 
-def effect_key_of(row: storage.Row[StoredEffectEvent]) -> bytes:
+def effect_key_of(row: storage.StoredRow[StoredEffectEvent]) -> bytes:
     """Return the encoded key of a scanned effect. It is empty if it was lost to corruption."""
     if row.problem is None:
         return row.record.key
@@ -191,11 +195,11 @@ def effect_key_of(row: storage.Row[StoredEffectEvent]) -> bytes:
 
 def _scan_effects(
     reader: storage.Reader, tables: Sequence[bytes], prefix: bytes, after: bytes
-) -> Iterator[list[storage.Row[StoredEffectEvent]]]:
+) -> Iterator[list[storage.StoredRow[StoredEffectEvent]]]:
     """Merge the rows of `tables` into pages in key order. A row whose key was lost to corruption is never filtered."""
     start = max(prefix, after)[:NAME_BYTES_MAX]
     end = storage.prefix_end(prefix[:NAME_BYTES_MAX]) if prefix else b"\xff" * (NAME_BYTES_MAX + 1)
-    rows: dict[bytes, storage.Row[StoredEffectEvent]] = {}
+    rows: dict[bytes, storage.StoredRow[StoredEffectEvent]] = {}
     while start < end:
         stop = end
         for table in tables:

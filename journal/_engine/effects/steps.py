@@ -15,7 +15,7 @@ from journal._base.format.records import StepRecord
 from journal._base.format.tables import PRUNED, STEPS, shorten
 from journal._base.primitives.requests import Acquire, CallbackError, Context, Read, Run, Steps
 from journal._base.primitives.validation import check_function, describe_mistake
-from journal._base.storage import Conflict, Row, Write
+from journal._base.storage import Conflict, StoredRow, Write
 from journal._base.support.sizes import VALUE_BYTES_MAX
 from journal._engine.effects.calls import load_result
 from journal.errors import CorruptRecordError, EffectPrunedError, Key
@@ -34,7 +34,7 @@ class _StepCall:
         self._keys = step_row_keys(self.encoded_key)
         self._row_key = self._keys[0]
 
-    def read(self) -> Steps[Row[StepRecord] | None]:
+    def read(self) -> Steps[StoredRow[StepRecord] | None]:
         """Read the recorded result."""
         try:
             row, tombstone = yield from Read(lambda reader: reader.get(self._keys))
@@ -44,7 +44,7 @@ class _StepCall:
             raise EffectPrunedError(self.key, tombstone.position)
         return row
 
-    def settle(self) -> Steps[Row[StepRecord]]:
+    def settle(self) -> Steps[StoredRow[StepRecord]]:
         """Return the result, running the step if there is none."""
         while True:
             row = None
@@ -65,7 +65,7 @@ class _StepCall:
             if row is not None:
                 return row
 
-    def _run(self) -> Steps[Row[StepRecord] | None]:
+    def _run(self) -> Steps[StoredRow[StepRecord] | None]:
         try:
             value = yield Run(self._body)
         except Exception as error:
@@ -78,9 +78,9 @@ class _StepCall:
         record = StepRecord(self.encoded_key, self.ctx.now(), data)
         write = Write(dict.fromkeys(self._keys, 0), [record])
         result = yield from write
-        return None if isinstance(result, Conflict) else Row(self._row_key, result.position, record)
+        return None if isinstance(result, Conflict) else StoredRow(self._row_key, result.position, record)
 
-    def value(self, row: Row[StepRecord]) -> Any:
+    def value(self, row: StoredRow[StepRecord]) -> Any:
         """Decode a result."""
         return load_result(self.key, self._codec, row.position, row.record.value)
 
@@ -112,7 +112,7 @@ decode_outcome: Final = msgspec.json.Decoder(CommandOutcome).decode
 _EVENT_ID: Final = re.compile(r"((?:[^#]|##)*+)(?:#\d+)?")
 
 
-def event_positions(step: Row[StepRecord]) -> list[int]:
+def event_positions(step: StoredRow[StepRecord]) -> list[int]:
     """Return the position of each event of a command whose step is not erased."""
     return [each if each > 0 else step.position + each for each in decode_outcome(step.record.value).events]
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from journal._base.format.records import ACCEPTED, ERASED, VIA_RESOLVE, PrunedRecord, StoredEffectEvent
 from journal._base.format.tables import index_keys
-from journal._base.storage import Row, Write
+from journal._base.storage import StoredRow, Write
 
 
 def accepted_event(tombstone: PrunedRecord, encoded_key: bytes) -> StoredEffectEvent:
@@ -27,7 +27,7 @@ def accepted_event(tombstone: PrunedRecord, encoded_key: bytes) -> StoredEffectE
     )
 
 
-def remove_key(row: Row[Any], at: int) -> Write:
+def remove_key(row: StoredRow[Any], at: int) -> Write:
     """Return the write that removes the tombstone of a row."""
     rows = [(key, None) for key in index_keys(row.record)]
     return Write({row.key: row.position}, rows=rows, rewrites=[(row.position, PrunedRecord(row.position, at))])

@@ -209,7 +209,7 @@ def _drain_first(
 
 
 def _pass_holds(
-    ctx: Context, new: list[NewOperation], used_streams: Collection[str], rows: dict[bytes, storage.Row | None]
+    ctx: Context, new: list[NewOperation], used_streams: Collection[str], rows: dict[bytes, storage.StoredRow | None]
 ) -> Steps[dict[bytes, int]]:
     """Raise `JournalBusyError` if new events would change or rely on a held stream, and aren't its next lost events.
 
@@ -404,7 +404,7 @@ def _answer_repeats(
     return results
 
 
-def _answer_repeat(schema: Schema, new: NewOperation, row: storage.Row[OperationRecord], epoch: Epoch) -> _Result:
+def _answer_repeat(schema: Schema, new: NewOperation, row: storage.StoredRow[OperationRecord], epoch: Epoch) -> _Result:
     """Return the earlier commit of a repeated op_id. Raise `IdentityConflictError` if the content or actor differs."""
     record = row.record
     has_same_content = is_repeat(schema, record, new.draft)
@@ -417,7 +417,7 @@ def _answer_repeat(schema: Schema, new: NewOperation, row: storage.Row[Operation
     raise IdentityConflictError(record.stream, record.op_id, row.position)
 
 
-def stored_result(schema: Schema, row: storage.Row[OperationRecord], epoch: Epoch) -> _Result:
+def stored_result(schema: Schema, row: storage.StoredRow[OperationRecord], epoch: Epoch) -> _Result:
     """Return the result for a repeat of a stored event, which may be from an epoch before the current `epoch`."""
     record = row.record
     identity = (record.stream, record.sequence, row.position, record.op_id, record.actor)

@@ -19,7 +19,7 @@ from journal._base.storage import (
     KeyRange,
     Reader,
     Receipt,
-    Row,
+    StoredRow,
     Write,
     sequence_guard,
 )
@@ -222,7 +222,7 @@ def _bind_replica(reader: Reader, replica: str | None, operation: OperationRecor
     if replica is None:
         return []
     stream, actor = operation.stream, operation.actor
-    row: Row[ReplicaRecord] | None
+    row: StoredRow[ReplicaRecord] | None
     (row,) = reader.get([replica_key(stream, replica)])
     if row is None:
         return [ReplicaRecord(stream, replica, actor, operation.at)]

@@ -34,7 +34,7 @@ _MALFORMED: Final = "the entry is malformed"
 """Also part of the format. Only `is_malformed` reads it."""
 
 
-def entry_of(row: storage.Row[None]) -> OutboxRow:
+def entry_of(row: storage.StoredRow[None]) -> OutboxRow:
     """Decode an entry. A malformed one gets a `reason`, and keeps only those of its names that are valid."""
     try:
         entry = storage.decode_row(row, OutboxRow)
@@ -55,7 +55,7 @@ def entry_of(row: storage.Row[None]) -> OutboxRow:
     return replace(entry, payload=entry.payload.strip())
 
 
-def claimed_stream(row: storage.Row[None]) -> str:
+def claimed_stream(row: storage.StoredRow[None]) -> str:
     """Return an entry's stream without checking the entry, which is much faster. Only use it for comparisons."""
     try:
         return storage.decode_row(row, OutboxRow).stream

@@ -56,7 +56,7 @@ def _read_pages(reader: storage.Reader, streams: Collection[str] | None) -> Entr
     return select(storage.scan_range(reader, UNCHECKED, OUTBOX, SEARCH_ROWS), streams) + newer
 
 
-def select(rows: Iterable[storage.Row[None]], streams: Collection[str] | None) -> Entries:
+def select(rows: Iterable[storage.StoredRow[None]], streams: Collection[str] | None) -> Entries:
     """Decode the entries of some streams, or of all."""
     if streams is None:
         return [(row.key, entry_of(row)) for row in storage.checked(rows)]

@@ -36,12 +36,12 @@ class _Backlog(msgspec.Struct, frozen=True):
         gaps: All other IDs.
     """
 
-    newest: storage.Row[None]
+    newest: storage.StoredRow[None]
     room: int
     ids: dict[int, tuple[int, ...]] = {}
     gaps: tuple[range, ...] = (_ALL_IDS,)
 
-    def extended(self, newest: storage.Row[None], stream_hashes: dict[int, int]) -> _Backlog:
+    def extended(self, newest: storage.StoredRow[None], stream_hashes: dict[int, int]) -> _Backlog:
         """Add entries, given the hash of each ID's stream."""
         added = sorted(stream_hashes)
         ids: dict[int, list[int]] = {}
@@ -77,7 +77,7 @@ def read_streams(ctx: Context, streams: Collection[str], reader: storage.Reader)
     return read_waiting(reader, streams)
 
 
-def _remember(newest: storage.Row[None], rows: Iterable[storage.Row[None]]) -> _Backlog:
+def _remember(newest: storage.StoredRow[None], rows: Iterable[storage.StoredRow[None]]) -> _Backlog:
     hashes = _stream_hashes(row for row in storage.checked(rows) if _id_of(row.key) <= _id_of(newest.key))
     return _Backlog(newest, room=2 * len(hashes)).extended(newest, hashes)
 
@@ -108,7 +108,7 @@ def _id_of(key: bytes) -> int:
     return int.from_bytes(key[1:])
 
 
-def _stream_hashes(rows: Iterable[storage.Row[None]]) -> dict[int, int]:
+def _stream_hashes(rows: Iterable[storage.StoredRow[None]]) -> dict[int, int]:
     return {_id_of(row.key): hash(claimed_stream(row)) for row in rows}
 
 

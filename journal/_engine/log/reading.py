@@ -39,7 +39,7 @@ def streams(reader: storage.Reader) -> list[str]:
     return [_stream_name(reader, row) for row in storage.scan_all(reader, tables.STREAMS)]
 
 
-def _stream_name(reader: storage.Reader, row: storage.Row[None]) -> str:
+def _stream_name(reader: storage.Reader, row: storage.StoredRow[None]) -> str:
     name = row.key[1:].decode(errors="replace")
     # The name in a corrupt row is still right if there are events under it.
     is_too_long = len(name.encode()) > STREAM_BYTES_MAX
@@ -128,7 +128,7 @@ class Scan:
         self._types = types
         self._skipped = types.skipped if types else ()
         self.size = size
-        self._epochs: list[storage.Row] | None = None  # the rows of `EPOCHS` that came with the last page
+        self._epochs: list[storage.StoredRow] | None = None  # the rows of `EPOCHS` that came with the last page
         self._reader = reader
         self._can_batch = isinstance(reader, storage.BatchReader)
         self._first_epoch: log_streams.Epoch | None = None
@@ -350,7 +350,7 @@ def envelopes(
         after, is_last = page.through, page.is_last
 
 
-def records_at(reader: storage.Reader, positions: Iterable[int]) -> Iterator[tuple[int, storage.Row]]:
+def records_at(reader: storage.Reader, positions: Iterable[int]) -> Iterator[tuple[int, storage.StoredRow]]:
     """Yield each position in order, with its record or the pruned record that covers it. They are read in pages."""
     unread = sorted(set(positions))
     while unread:

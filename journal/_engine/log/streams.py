@@ -12,7 +12,7 @@ from journal._base.format.packing import pack_u64
 from journal._base.format.records import EpochRecord, ResetRecord
 from journal._base.format.tables import BY_FLOOR, BY_LAST_DROPPED, EPOCHS, STREAMS, floor_keys
 from journal._base.primitives.validation import check_int
-from journal._base.storage import Reader, Row, checked, in_key_order, prefix_end, read_ahead, scan_range
+from journal._base.storage import Reader, StoredRow, checked, in_key_order, prefix_end, read_ahead, scan_range
 from journal._base.support.sizes import STREAM_BYTES_MAX
 from journal._engine.log.restores import check_not_lost
 from journal.errors import CompactedCursorError, InvalidCursorError
@@ -52,7 +52,7 @@ class Epoch(msgspec.Struct, frozen=True, gc=False):
 FIRST_EPOCH: Final = Epoch()
 
 
-def epoch_of(row: Row[EpochRecord] | None) -> Epoch:
+def epoch_of(row: StoredRow[EpochRecord] | None) -> Epoch:
     """Return the epoch that a stream's `EPOCHS` row describes, or `FIRST_EPOCH` if there is no row."""
     if row is None:
         return FIRST_EPOCH
@@ -71,7 +71,7 @@ def epoch_of(row: Row[EpochRecord] | None) -> Epoch:
     )
 
 
-def sequence_of(row: Row[None] | None) -> int:
+def sequence_of(row: StoredRow[None] | None) -> int:
     """Return the last sequence number from a stream's `STREAMS` row, or 0 if there is no row."""
     return 0 if row is None else int.from_bytes(row.value)
 
@@ -81,7 +81,7 @@ def read_epoch(reader: Reader, stream: str) -> Epoch:
     return epoch_of(reader.get([EPOCHS + stream.encode()])[0])
 
 
-def read_epochs(reader: Reader, streams: Collection[str], known: list[Row] | None = None) -> dict[str, Epoch]:
+def read_epochs(reader: Reader, streams: Collection[str], known: list[StoredRow] | None = None) -> dict[str, Epoch]:
     """Read the current epochs of several streams, by name. `known` is the `epochs` of their `OperationPage`."""
     keys = [EPOCHS + stream.encode() for stream in streams]
     rows = reader.get(keys) if known is None else in_key_order(keys, known)

@@ -181,7 +181,7 @@ class Handle:
         if not self.store.owner:
             raise JournalUsageError(self.store.location)
 
-    def reusable(self, progress: Progress) -> storage.Row | None:
+    def reusable(self, progress: Progress) -> storage.StoredRow | None:
         """Return an effect's state if it is settled and can be read without waiting."""
         self.check()
         call = progress.call

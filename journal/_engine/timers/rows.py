@@ -19,7 +19,7 @@ from journal._base.format.records import TimerRow
 from journal._base.format.tables import FAILING_TIMERS, HELD_TIMERS, PENDING_TIMERS, TIMER_CLOCKS, TIMER_LISTS
 from journal._base.primitives import holds
 from journal._base.primitives.requests import Log, Steps
-from journal._base.storage import Conflict, Decision, DecisionCache, Reader, Receipt, Row, SpaceClass, Write
+from journal._base.storage import Conflict, Decision, DecisionCache, Reader, Receipt, SpaceClass, StoredRow, Write
 from journal._base.support.sizes import SECOND_NS
 from journal._base.support.times import to_datetime
 from journal.errors import CorruptRecordError
@@ -207,7 +207,7 @@ def key_of(stream: str) -> bytes:
     return TIMER_LISTS + stream.encode()
 
 
-def stream_of(row: Row) -> str:
+def stream_of(row: StoredRow) -> str:
     """Return the stream whose timers a row holds. The name is unreliable if the row is corrupt."""
     return row.key[len(TIMER_LISTS) :].decode(errors="replace")
 
@@ -229,7 +229,7 @@ def read_stream(reader: Reader, stream: str) -> list[TimerRow]:
     return read(reader, [stream])[stream]
 
 
-def decode(row: Row) -> list[TimerRow]:
+def decode(row: StoredRow) -> list[TimerRow]:
     """Return the timers in a row. If it is corrupt, return one placeholder whose state is "unreadable"."""
     try:
         return storage.decode_row(row, list[TimerRow])
@@ -281,7 +281,7 @@ def due_end(now: int) -> bytes:
     return PENDING_TIMERS + packing.pack_u64(now + 1)
 
 
-def is_damaged(row: Row) -> bool:
+def is_damaged(row: StoredRow) -> bool:
     """Return whether a row of a queue no longer names its stream."""
     return row.problem is not None or not row.key.endswith(packing.digest(row.value))
 

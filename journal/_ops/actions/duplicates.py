@@ -8,7 +8,7 @@ from journal._base.format.records import VIA_RESOLVE, StoredEffectEvent
 from journal._base.format.tables import index_keys
 from journal._base.primitives.requests import Steps
 from journal._base.primitives.rows import combine
-from journal._base.storage import Decision, Reader, Row, Write
+from journal._base.storage import Decision, Reader, StoredRow, Write
 from journal._engine.effects.duplicates import read_duplicates
 
 
@@ -23,7 +23,7 @@ def acknowledge(encoded_key: bytes, position: int | None, note: str) -> Steps[bo
     return bool(receipt.write.records)
 
 
-def _acknowledgement(late: Row[StoredEffectEvent], note: str) -> Write:
+def _acknowledgement(late: StoredRow[StoredEffectEvent], note: str) -> Write:
     """Return the write that supersedes a late success with a copy, which keeps the time of the original."""
     record = replace(late.record, previous=late.position, via=VIA_RESOLVE, error=f"duplicate acknowledged: {note}")
     keys = index_keys(late.record)

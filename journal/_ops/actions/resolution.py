@@ -26,7 +26,7 @@ from journal._base.format.records import (
 from journal._base.primitives.requests import Context, Read, Steps
 from journal._base.primitives.rows import combine
 from journal._base.primitives.validation import check_bool, check_int, check_reason
-from journal._base.storage import Decision, Reader, Receipt, Row, SpaceClass, Write
+from journal._base.storage import Decision, Reader, Receipt, SpaceClass, StoredRow, Write
 from journal._base.support.redaction import error_text
 from journal._base.support.sizes import PROOF_BYTES_MAX
 from journal._engine.consumers.repairs import cursor_actions, resolutions
@@ -157,7 +157,7 @@ def _telling_consumer(
     return Decision(decide)
 
 
-def _if_correctable(key: Any, state: Row, decision: Decision, reader: Reader, cache: Any) -> Write:
+def _if_correctable(key: Any, state: StoredRow, decision: Decision, reader: Reader, cache: Any) -> Write:
     """Apply a decision that replaces a result, if an operator is correcting an earlier resolution of an `Intent`."""
     record = state.record
     is_resolved_intent = record.via is VIA_RESOLVE and record.event_position != 0
@@ -167,7 +167,7 @@ def _if_correctable(key: Any, state: Row, decision: Decision, reader: Reader, ca
     return decision.decide(reader, cache)
 
 
-def _unless_succeeded(key: Any, state: Row, decision: Decision, reader: Reader, cache: Any) -> Write:
+def _unless_succeeded(key: Any, state: StoredRow, decision: Decision, reader: Reader, cache: Any) -> Write:
     """Apply a decision, unless the effect's function has returned and its result was rejected or arrived late."""
     if checks.has_known_success(reader, state.record):
         problem = "its history shows that an attempt succeeded. Resolve it as accepted"
@@ -175,7 +175,7 @@ def _unless_succeeded(key: Any, state: Row, decision: Decision, reader: Reader, 
     return decision.decide(reader, cache)
 
 
-def _reject_unended_attempt(ctx: Context, key: Any, state: Row) -> Steps[None]:
+def _reject_unended_attempt(ctx: Context, key: Any, state: StoredRow) -> Steps[None]:
     """Raise `EffectInFlightError` if the last attempt may still send its request, even if the effect is uncertain."""
     intent = yield from Read(partial(_unreported_intent, state=state))
     if intent is None or 0 < intent.record.not_after <= ctx.now():
@@ -187,7 +187,7 @@ def _reject_unended_attempt(ctx: Context, key: Any, state: Row) -> Steps[None]:
         raise EffectInFlightError(key, owner.pid, record_of(state), owner.host)
 
 
-def _unreported_intent(reader: Reader, state: Row) -> Row[StoredEffectEvent] | None:
+def _unreported_intent(reader: Reader, state: StoredRow) -> StoredRow[StoredEffectEvent] | None:
     """Return the intent of an effect's last attempt, unless its history shows that the attempt has ended."""
     history = read_events(reader, state)
     attempts = (row for row in history if _starts_or_ends_attempt(row.record))

@@ -17,7 +17,7 @@ from journal._base.format.records import (
     StoredEffectEvent,
 )
 from journal._base.format.tables import superseded
-from journal._base.storage import OwnerStatus, Reader, Row, Store
+from journal._base.storage import OwnerStatus, Reader, Store, StoredRow
 from journal._engine.effects.ledger import is_found_after_failure, is_permanent, is_unconfirmed_failure, read_state
 from journal._engine.effects.reading import read_current_events
 
@@ -54,7 +54,7 @@ _HASHED_AS: Final = {
 """The original text of each cause that has been reworded. Hashing it keeps group IDs the same across releases."""
 
 
-def cause_of(reader: Reader, state: Row[StoredEffectEvent], *, is_running: bool) -> str | None:
+def cause_of(reader: Reader, state: StoredRow[StoredEffectEvent], *, is_running: bool) -> str | None:
     """Return why an effect is in its state, or `None` if it is running or has succeeded by itself."""
     entry = state.record
     if entry.phase is INTENT and is_running:
@@ -79,7 +79,7 @@ def silent_owner(store: Store, entry: StoredEffectEvent) -> OwnerStatus | None:
     return owner if owner is not None and owner.is_silent else None
 
 
-def was_resent(reader: Reader, state: Row[StoredEffectEvent]) -> bool:
+def was_resent(reader: Reader, state: StoredRow[StoredEffectEvent]) -> bool:
     """Return whether an effect was attempted again after a resolution, and needs another one."""
     if state.record.phase is ACCEPTED or state.record.via is VIA_RESOLVE or is_permanent(state.record):
         return False
@@ -87,13 +87,13 @@ def was_resent(reader: Reader, state: Row[StoredEffectEvent]) -> bool:
     return any(entry.via is VIA_RESOLVE and entry.phase is FAILED for entry in entries)
 
 
-def error_before(reader: Reader, state: Row[StoredEffectEvent]) -> str | None:
+def error_before(reader: Reader, state: StoredRow[StoredEffectEvent]) -> str | None:
     """Return the error in an effect's previous record, if there is one."""
     previous = superseded(state.position, state.record)
     return getattr(reader.read_records([previous])[0].record, "error", None) if previous else None
 
 
-def error_before_retry(reader: Reader, state: Row[StoredEffectEvent]) -> str | None:
+def error_before_retry(reader: Reader, state: StoredRow[StoredEffectEvent]) -> str | None:
     """Return the error of the attempt before a retry, which a lookup's "not performed" may have followed."""
     previous = superseded(state.position, state.record)
     if not previous:

@@ -47,7 +47,7 @@ def commands_of(reader: storage.Reader, event_identity: tuple[str, int, str]) ->
     return sorted(filter(None, found), key=lambda command: command.position)
 
 
-def _command_of(reader: storage.Reader, step: storage.Row[StepRecord]) -> EventCommand | None:
+def _command_of(reader: storage.Reader, step: storage.StoredRow[StepRecord]) -> EventCommand | None:
     """Describe a step, or return `None` if it isn't the ending of a command."""
     match decode_key(step.record.key):
         case (str(stream), int(epoch), str(op_id), part, str(name)) if part in (COMMAND_KEY_PART, REFUSAL_KEY_PART):

@@ -12,7 +12,7 @@ from journal._base.codec.keys import decode_key
 from journal._base.codec.payloads import decode_json
 from journal._base.format import records
 from journal._base.primitives.validation import check_int, check_limit
-from journal._base.storage import PAGE_RECORDS, Reader, Row
+from journal._base.storage import PAGE_RECORDS, Reader, StoredRow
 from journal._base.support.times import UNIX_EPOCH, to_datetime
 from journal._engine.effects.ledger import event_of
 from journal._engine.log.streams import shown_name
@@ -41,7 +41,7 @@ def log_pages(reader: Reader, after: Any, limit: Any) -> Iterator[list[LogEntry]
     return pages(check_int(after, "cursor"), check_limit(limit))
 
 
-def log_entry(row: Row[records.LogRecord]) -> LogEntry:
+def log_entry(row: StoredRow[records.LogRecord]) -> LogEntry:
     """Return the public form of a record."""
     if row.problem is None:
         with contextlib.suppress(ValueError, msgspec.DecodeError, CorruptRecordError):
@@ -51,10 +51,10 @@ def log_entry(row: Row[records.LogRecord]) -> LogEntry:
     )
 
 
-def _decode_log_entry(row: Row[records.LogRecord]) -> LogEntry:
+def _decode_log_entry(row: StoredRow[records.LogRecord]) -> LogEntry:
     stored = row.record
     if isinstance(stored, records.StoredEffectEvent):
-        fields = msgspec.structs.asdict(event_of(Row(row.key, row.position, stored)))
+        fields = msgspec.structs.asdict(event_of(StoredRow(row.key, row.position, stored)))
         del fields["position"], fields["at"]
     elif isinstance(stored, records.StepRecord):
         fields = {"key": decode_key(stored.key), "value": decode_json(stored.value or b"null")}

@@ -117,7 +117,7 @@ def _most_specific(names: Collection[str]) -> list[str]:
     return sorted(name for name in names if not any(other.startswith(f"{name} ") for other in names))
 
 
-def _read_recent(reader: storage.Reader, continued_count: int = 0) -> list[storage.Row]:
+def _read_recent(reader: storage.Reader, continued_count: int = 0) -> list[storage.StoredRow]:
     """Return the last records of the log, or none if the whole journal has too few failures for a run."""
     prefix = ledger.phase_prefix(FAILED)
     with contextlib.suppress(CorruptRecordError):  # The rest of a status must still be shown.
@@ -132,7 +132,7 @@ def _read_recent(reader: storage.Reader, continued_count: int = 0) -> list[stora
     return []
 
 
-def _current_runs(rows: list[storage.Row], counts: Callable[[StoredEffectEvent], bool]) -> dict[str, _Run]:
+def _current_runs(rows: list[storage.StoredRow], counts: Callable[[StoredEffectEvent], bool]) -> dict[str, _Run]:
     """Return some of the failures under each name since its last success or resolution."""
     runs: dict[str, _Run] = defaultdict(list)
     last_successful_event: Counter[str] = Counter()

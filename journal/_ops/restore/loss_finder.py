@@ -110,7 +110,7 @@ class LossFinder:
         timers = timer_rows.read_stream(self._store, stream)
         return any(op_id in (timer.op_id, timer.name) for timer in timers)
 
-    def _is_erased(self, stream: str, last: storage.Row | None) -> bool:
+    def _is_erased(self, stream: str, last: storage.StoredRow | None) -> bool:
         has_data = last is not None and not is_erased(self._store.read_records([last.position])[0].record)
         return not has_data and not timer_rows.read_stream(self._store, stream)
 

@@ -179,7 +179,7 @@ def _key_of_repeat(loss: LostRow, epoch: Epoch) -> bytes:
     return identity_key(loss.name, epoch.number, loss.op_id)
 
 
-def _state_of(loss: LostRow, repeat: storage.Row, secret: bytes | None, may_differ_through: int) -> State:
+def _state_of(loss: LostRow, repeat: storage.StoredRow, secret: bytes | None, may_differ_through: int) -> State:
     if loss.kind != TIMER_COMMAND and repeat.record.sequence != loss.sequence:
         return "out of order"
     digest = None if secret is None else changes.digest_of(secret, repeat.record)

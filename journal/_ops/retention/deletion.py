@@ -21,7 +21,7 @@ from journal._base.format.packing import pack_u64
 from journal._base.format.records import CONTENT_FIELDS, ERASED_PREFIX, LogRecord, OperationRecord, PrunedRecord
 from journal._base.format.tables import index_keys, superseded
 from journal._base.primitives.requests import Context
-from journal._base.storage import Decision, KeyRange, Reader, Row, SpaceClass, Write
+from journal._base.storage import Decision, KeyRange, Reader, SpaceClass, StoredRow, Write
 from journal._engine.log.reading import records_at
 
 ROWS_PER_PREFIX_MAX: Final = 512
@@ -69,13 +69,13 @@ class Deletion:
 
     # Reading
 
-    def read(self, prefixes: list[bytes]) -> dict[bytes, list[Row[Any]]]:
+    def read(self, prefixes: list[bytes]) -> dict[bytes, list[StoredRow[Any]]]:
         """Read up to `ROWS_PER_PREFIX_MAX` rows under each of some prefixes."""
         located = self.reader.locate([_range_of(prefix) for prefix in prefixes], ROWS_PER_PREFIX_MAX)
         found = self.read_log({position for positions in located for position in positions.values()})
         rows_under = {}
         for prefix, positions in zip(prefixes, located, strict=True):
-            rows = [Row(key, position, found[position]) for key, position in positions.items()]
+            rows = [StoredRow(key, position, found[position]) for key, position in positions.items()]
             # Another process may have deleted a record between `locate` and `read_log`. We then hold the pruned
             # record that replaced it, which the caller would mistake for an effect. Plan the batch again.
             if any(row.key not in index_keys(row.record) for row in rows):
@@ -101,7 +101,7 @@ class Deletion:
 
     # Changes
 
-    def delete(self, *rows: Row[Any] | None) -> None:
+    def delete(self, *rows: StoredRow[Any] | None) -> None:
         """Delete records with their index rows and their earlier versions. `None` stands for a row that is absent."""
         for row in filter(None, rows):
             self.guards[row.key] = row.position
@@ -143,10 +143,10 @@ class Deletion:
         return any(rows.keys() - known for rows, known in zip(found, self._complete.values(), strict=True))
 
 
-def read_old_records(cutoff: int, now: int, reader: Reader, start: bytes, size: int) -> list[Row[Any]]:
+def read_old_records(cutoff: int, now: int, reader: Reader, start: bytes, size: int) -> list[StoredRow[Any]]:
     """Read the next records of the log, up to the first that is too recent. Each has its position as its key."""
 
-    def is_old(row: Row[Any]) -> bool:
+    def is_old(row: StoredRow[Any]) -> bool:
         if row.problem is not None or isinstance(row.record, records.PrunedRecord):
             return True
         return not cutoff < row.record.at <= now + _CLOCK_ERROR_NS

@@ -8,7 +8,7 @@ from typing import Final
 from journal._base.format import packing, records
 from journal._base.format.records import StoredEffectEvent
 from journal._base.format.tables import UNRESOLVED, index_keys
-from journal._base.storage import Reader, Row
+from journal._base.storage import Reader, StoredRow
 from journal._engine.consumers.progress.deferred import unpassed
 from journal._engine.consumers.repairs.cursor_actions import Indexes, is_dismissed
 from journal._engine.consumers.repairs.resolutions import cursor_of, is_event_wanted, readable_events
@@ -31,12 +31,12 @@ def is_left_to_cursor(entry: StoredEffectEvent) -> bool:
     return bool(entry.consumer) and not ledger.may_have_happened(entry)
 
 
-def scan_unaccepted(reader: Reader) -> Iterator[Row[StoredEffectEvent]]:
+def scan_unaccepted(reader: Reader) -> Iterator[StoredRow[StoredEffectEvent]]:
     """Yield the state of each effect that is open, failed or uncertain, corrupt ones included."""
     return ledger.scan_phases(reader, records.INTENT, records.FAILED, records.UNCERTAIN)
 
 
-def has_row_in(row: Row[StoredEffectEvent], *tables: bytes) -> bool:
+def has_row_in(row: StoredRow[StoredEffectEvent], *tables: bytes) -> bool:
     """Return whether any of the tables indexes an effect's record."""
     return any(key.startswith(tables) for key in index_keys(row.record))
 
@@ -80,7 +80,7 @@ def describe_parked(saved: SavedCursor, position: int) -> str:
 
 
 def resendable_failures(
-    reader: Reader, states: Iterable[Row[StoredEffectEvent]], stream: str
+    reader: Reader, states: Iterable[StoredRow[StoredEffectEvent]], stream: str
 ) -> Iterator[StoredEffectEvent]:
     """Yield the permanent failures of a stream's events that an operator can still resend or dismiss.
 
@@ -107,7 +107,7 @@ def resendable_failures(
 
 
 def effects_needing_operations(
-    reader: Reader, states: Iterable[Row[StoredEffectEvent]], may_be_corrupt: Callable[[bytes], bool]
+    reader: Reader, states: Iterable[StoredRow[StoredEffectEvent]], may_be_corrupt: Callable[[bytes], bool]
 ) -> Iterator[tuple[int, bytes, str]]:
     """Yield the effects for which `Journal.recover` or an operator needs an event. `states` is from `scan_unaccepted`.
 

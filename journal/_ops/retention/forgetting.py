@@ -37,7 +37,7 @@ from journal._base.format.tables import (
 from journal._base.primitives.requests import Context, Log, Read, Steps
 from journal._base.primitives.rows import all_rows, get_all
 from journal._base.primitives.validation import check_bool, check_timedelta, nanoseconds
-from journal._base.storage import Decision, Reader, Row, Write
+from journal._base.storage import Decision, Reader, StoredRow, Write
 from journal._base.support.sizes import STREAM_BYTES_MAX
 from journal._engine.commands.endings import command_step_key
 from journal._engine.effects.duplicates import DUPLICATE, read_duplicates
@@ -51,7 +51,7 @@ from journal.errors import JournalFullError
 from journal.values import ForgottenEvents
 from recovery.retry import to_seconds
 
-_Event = Row[OperationRecord]
+_Event = StoredRow[OperationRecord]
 
 _TRIES_MAX: Final = 32
 """How often one batch is planned. It ends a pass even if another process keeps rewinding a cursor."""
@@ -108,7 +108,7 @@ class _Pass:
                 keep_reasons = yield from self._read_keep_reasons
         return True
 
-    def _delete(self, rows: list[Row], keep_reasons: KeepReasons, *, is_smallest: bool) -> Steps[bool]:
+    def _delete(self, rows: list[StoredRow], keep_reasons: KeepReasons, *, is_smallest: bool) -> Steps[bool]:
         """Delete what nothing needs among some records. Return `False` if the plan was out of date."""
 
         def plan(reader: Reader) -> tuple[_ForgetBatch, Decision | None]:
@@ -149,7 +149,7 @@ class _ForgetBatch:
         self.kept: Counter[Reason] = Counter()
         self.kept_streams: dict[str, Reason] = {}
 
-    def plan(self, rows: list[Row]) -> Decision | None:
+    def plan(self, rows: list[StoredRow]) -> Decision | None:
         """Return the decision that deletes what it may of some records, or `None` if that is nothing."""
         events = self._read_streams(rows)
         self._read_dependents([event for event in events if not _is_stub(event) and not self._stream_reason(event)])
@@ -178,7 +178,7 @@ class _ForgetBatch:
 
     # Reading
 
-    def _read_streams(self, rows: list[Row]) -> list[_Event]:
+    def _read_streams(self, rows: list[StoredRow]) -> list[_Event]:
         """Return the events under the prefix, and read the rows of their streams."""
         events = [row for row in store.checked(rows) if isinstance(row.record, OperationRecord)]
         events = [event for event in events if event.record.stream.startswith(self._keep_reasons.options.prefix)]
@@ -204,7 +204,7 @@ class _ForgetBatch:
         self._late = read_late_events(reader)
         self._duplicates = [state.record for _, state in read_duplicates(reader)]
 
-    def _own_rows(self, event: _Event) -> list[Row]:
+    def _own_rows(self, event: _Event) -> list[StoredRow]:
         key = _effect_key(event)
         rows = (row for prefix in self._prefixes[event.position] for row in self._rows_under[prefix])
         return [row for row in rows if has_prefix(row.record.key, key)]
@@ -264,7 +264,7 @@ class _ForgetBatch:
             self._floors[stream] = event.position
         self.deleted.append(event.position)
 
-    def _delete_effect(self, row: Row) -> None:
+    def _delete_effect(self, row: StoredRow) -> None:
         self._deletion.delete(row)
         if isinstance(row.record, StepRecord):
             self._deletion.delete(self._command_steps.get(row.key))
@@ -326,7 +326,7 @@ class _ForgetBatch:
         )
 
 
-def _read_command_steps(reader: Reader, own_rows: list[Row]) -> dict[bytes, Row | None]:
+def _read_command_steps(reader: Reader, own_rows: list[StoredRow]) -> dict[bytes, StoredRow | None]:
     """Read the step with the key of each `Execute` that has succeeded, by the key of the row that records that.
 
     If the step outlived its event, a new event with the same ID would run its effects, but not its commands.

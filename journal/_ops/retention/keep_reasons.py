@@ -17,7 +17,7 @@ from journal._base.format import records
 from journal._base.format.records import OperationRecord, StoredEffectEvent
 from journal._base.format.tables import CURSOR_ACTIONS, HOLDS, OPEN, SNAPSHOTS, UNRESOLVED
 from journal._base.primitives.requests import Context
-from journal._base.storage import Reader, Row
+from journal._base.storage import Reader, StoredRow
 from journal._engine.consumers.repairs.cursor_actions import read_actions, read_passed
 from journal._engine.effects import ledger
 from journal._engine.log.cursors import READ_MODEL_KINDS, read_cursors
@@ -143,7 +143,7 @@ class KeepReasons:
         changed = (row for row in unsettled if row.position > self._head)
         return not any(0 < row.record.event_position <= through for row in store.checked(changed))
 
-    def of_readers(self, event: Row[OperationRecord], epoch: Epoch, *, has_state: bool) -> Iterator[Reason]:
+    def of_readers(self, event: StoredRow[OperationRecord], epoch: Epoch, *, has_state: bool) -> Iterator[Reason]:
         """Yield the reasons to keep an event that do not depend on its effects."""
         stream = event.record.stream
         if self.is_unconfirmed:
@@ -173,7 +173,7 @@ class KeepReasons:
         if event.position > self._handled or stored_at > self._waiting_cutoff:
             yield self._waiting_reason
 
-    def of_effects(self, position: int, epoch: Epoch, own: list[Row]) -> Iterator[Reason]:
+    def of_effects(self, position: int, epoch: Epoch, own: list[StoredRow]) -> Iterator[Reason]:
         """Yield the reasons why effects need an event. `own` has the effects and steps whose keys name that event."""
         entries = [row.record for row in own if isinstance(row.record, StoredEffectEvent)]
         for entry in entries + self._unfinished.get(position, []):

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 import journal
 from journal import Accepted, EffectUnresolvedError, Intent, Journal, NotPerformed, Uncertain
-from journal._base.storage import OwnerStatus, Pending, Row, Write
+from journal._base.storage import OwnerStatus, Pending, StoredRow, Write
 from journal.errors import CorruptRecordError, EffectConflictError, EffectInFlightError, JournalFullError
 from tests.support.journals import accept, leave_failed, leave_open, phases
 from tests.support.stubs import Boom, Clock, Stub, unused
@@ -103,7 +103,7 @@ def test_success_is_recorded_if_a_failover_lost_the_intent_of_a_retry(j: Any) ->
 
 def test_stream_row_with_a_corrupt_key_length_is_reported(tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     with journal.open(tmp_path, create=True) as j:
-        monkeypatch.setattr(j._store, "scan", Stub([Row(b"?" * 300, 0, problem="wrong checksum")], []))
+        monkeypatch.setattr(j._store, "scan", Stub([StoredRow(b"?" * 300, 0, problem="wrong checksum")], []))
 
         with pytest.raises(CorruptRecordError):
             j.streams()

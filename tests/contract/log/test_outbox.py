@@ -12,7 +12,7 @@ import journal
 from journal._base.format.packing import encode, pack_u64
 from journal._base.format.records import OutboxRow
 from journal._base.format.tables import OUTBOX
-from journal._base.storage import Pending, Row, Write
+from journal._base.storage import Pending, StoredRow, Write
 from journal._engine.log import outbox, outbox_entries
 from journal.testing import ManualClock
 from tests.support.cli import json_logger, run
@@ -216,7 +216,7 @@ def test_malformed_entry_is_reported_and_stays_refused(tmp_path: Path) -> None:
 
 def test_corrupt_entry_is_not_mistaken_for_a_malformed_one() -> None:
     with pytest.raises(journal.errors.CorruptRecordError):
-        outbox_entries.entry_of(Row(OUTBOX + pack_u64(1), 0, problem="bad checksum"))
+        outbox_entries.entry_of(StoredRow(OUTBOX + pack_u64(1), 0, problem="bad checksum"))
 
 
 @pytest.mark.parametrize("metadata", [b"{", b'{"a":1}', b' {"a":"b"}', b'{"$imported":"1"}', b'{"a":"\xff"}'])

@@ -14,7 +14,7 @@ import journal
 from journal import Committed, Intent, Reducer, Refused, Settled, Transaction
 from journal._base.codec.keys import decode_key
 from journal._base.format.records import OperationRecord, StepRecord
-from journal._base.storage import Row
+from journal._base.storage import StoredRow
 from tests.faults.simulation.processes import Process, current_call
 from tests.faults.simulation.providers import Provider
 from tests.faults.simulation.scheduler import ViolationError
@@ -119,7 +119,7 @@ class CommandSimulation(Simulation):
         records = (row.record for row in self.audit.rows(OperationRecord))
         return OPENING_CENTS + sum(int(record.payload) for record in records if record.stream == account)
 
-    def check_commit(self, rows: list[Row]) -> None:
+    def check_commit(self, rows: list[StoredRow]) -> None:
         keys = [_key_of(row) for row in rows if isinstance(row.record, StepRecord)]
         records = [row.record for row in rows if isinstance(row.record, OperationRecord)]
         if not keys:
@@ -169,6 +169,6 @@ def _metadata() -> dict[str, str]:
     return {"call": repr(current_call.get())}
 
 
-def _key_of(row: Row) -> str:
+def _key_of(row: StoredRow) -> str:
     key: Any = decode_key(row.record.key)
     return str(key[-1])

@@ -10,7 +10,7 @@ from zlib import crc32
 from journal import Committed, Intent, Retry
 from journal._base.codec.keys import decode_key
 from journal._base.format.records import INTENT, VIA_RECONCILE, OperationRecord, StoredEffectEvent
-from journal._base.storage import Row
+from journal._base.storage import StoredRow
 from journal._engine.consumers.progress.failures import FatalError
 from journal._engine.log.cursors import read_cursor
 from tests.faults.simulation.audit import is_open
@@ -119,11 +119,11 @@ class ConsumerSimulation(EffectSimulation):
         if len(self.writes) > writes:
             self._check_cursors()
 
-    def check_commit(self, rows: list[Row]) -> None:
+    def check_commit(self, rows: list[StoredRow]) -> None:
         # A lookup after a restore commits the intent of the lost attempt together with its outcome, and starts nothing.
         self._is_probe = getattr(rows[-1].record, "via", None) is VIA_RECONCILE
 
-    def check_record(self, process: Process, row: Row) -> None:
+    def check_record(self, process: Process, row: StoredRow) -> None:
         entry = row.record
         is_intent = isinstance(entry, StoredEffectEvent) and (entry.phase, entry.consumer) == (INTENT, CURSOR)
         if is_intent and not self._is_probe and not self._is_wanted_without_cursor(process, entry):
@@ -138,7 +138,7 @@ class ConsumerSimulation(EffectSimulation):
         callers = [call for call in self.calls if call.process is process and key in call.acquired]
         return any(not call.name.startswith(("consume", "recover by name")) for call in callers)
 
-    def events(self, through: int | None = None) -> list[Row]:
+    def events(self, through: int | None = None) -> list[StoredRow]:
         """Return the events that the consumers read, up to a position."""
         rows = (row for row in self.audit.through(through) if type(row.record) is OperationRecord)
         return [row for row in rows if self._stream in (None, row.record.stream)]

@@ -10,7 +10,7 @@ import pytest
 
 from journal._base.codec.keys import decode_key
 from journal._base.primitives.requests import PollDelay
-from journal._base.storage import Pending, Row
+from journal._base.storage import Pending, StoredRow
 from journal._engine.runtime import driver, sync_driver
 from tests.faults.simulation.audit import Audit
 from tests.faults.simulation.processes import Process
@@ -25,7 +25,7 @@ _REAL_PAUSE_SECONDS: Final = driver.Driver.pause_seconds
 class Records(Audit):
     """Only collects the records of effects. The rules of `Audit` assume that each key has its own `Provider`."""
 
-    def _check_event(self, process: Process, row: Row, last_of_commit: Any) -> None:
+    def _check_event(self, process: Process, row: StoredRow, last_of_commit: Any) -> None:
         entry, key = row.record, decode_key(row.record.key)
         self.sim.log(f"{process} writes {entry.phase.label} for {key} of {entry.event_position} ({entry.reason})")
         self.events[key].append(row)

@@ -19,7 +19,7 @@ from journal._backends.memory import MemoryStore
 from journal._base.format.packing import encode
 from journal._base.format.records import ACCEPTED, UNCERTAIN, VIA_RESOLVE, RestoredRow, StoredEffectEvent
 from journal._base.format.tables import RESTORED_KEY
-from journal._base.storage import Pending, Receipt, Row, Write, read_restored
+from journal._base.storage import Pending, Receipt, StoredRow, Write, read_restored
 from journal._engine.effects.ledger import record_of
 from tests.faults.simulation.audit import BARE_DOUBTS, Audit
 from tests.faults.simulation.processes import Call, Process, current_call, simulated_runtime
@@ -98,10 +98,10 @@ class Simulation(Scheduler, abc.ABC):
     def check_survivors(self) -> None:
         """Check the processes that are still running when the faults end. They are then killed or shut down."""
 
-    def check_commit(self, rows: list[Row]) -> None:
+    def check_commit(self, rows: list[StoredRow]) -> None:
         """Check records that were committed together, before each of them is checked."""
 
-    def check_record(self, process: Process, row: Row) -> None:
+    def check_record(self, process: Process, row: StoredRow) -> None:
         """Check a new record, in addition to the audit."""
 
     def check_write(self, process: Process, receipt: Receipt) -> None:

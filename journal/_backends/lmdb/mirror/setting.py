@@ -44,7 +44,7 @@ def read(snapshot: Snapshot) -> MirrorRow | None:
     """Return the setting, or `None` if the journal has neither a running nor a stopped mirror."""
     if not exists(snapshot):
         return None
-    row = storage.Row(tables.MIRROR_KEY, 0, value=_read_content(snapshot, tables.MIRROR_KEY))
+    row = storage.StoredRow(tables.MIRROR_KEY, 0, value=_read_content(snapshot, tables.MIRROR_KEY))
     setting = storage.decode_row(row, MirrorRow)
     if "\0" in setting.directory or "\0" in setting.journal:
         raise CorruptRecordError(None, "the journal's row about its mirror has an invalid path")

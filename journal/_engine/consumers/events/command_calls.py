@@ -91,7 +91,7 @@ class ConsumerCommand:
         self._refusal_key = encode_key(event.effect_key(REFUSAL_KEY_PART, self._name))
         self._ending_rows = [*step_row_keys(self.encoded_key), *step_row_keys(self._refusal_key)]
         self._status: EffectEnding | Unsettled | None = None  # as it was last read
-        self._restore_row: storage.Row | None = None  # read together with the status
+        self._restore_row: storage.StoredRow | None = None  # read together with the status
         self._has_outbox_entries = False  # likewise
 
     def repeats(self, first: object) -> bool:
@@ -127,7 +127,7 @@ class ConsumerCommand:
     def withdraw(self) -> requests.Steps[None]:
         yield from ()  # Nothing is committed in advance.
 
-    def _read_rows(self, reader: storage.Reader) -> Sequence[storage.Row | None]:
+    def _read_rows(self, reader: storage.Reader) -> Sequence[storage.StoredRow | None]:
         """Read the restore and the command's endings. In the same round trip, note whether the outbox has entries."""
         keys = [tables.RESTORED_KEY, *self._ending_rows]
         if self._ctx.drains_outbox:
@@ -137,10 +137,10 @@ class ConsumerCommand:
 
     def _status_from(
         self,
-        success: storage.Row | None,
-        pruned_success: storage.Row | None,
-        refusal: storage.Row | None,
-        pruned_refusal: storage.Row | None,
+        success: storage.StoredRow | None,
+        pruned_success: storage.StoredRow | None,
+        refusal: storage.StoredRow | None,
+        pruned_refusal: storage.StoredRow | None,
     ) -> EffectEnding | Unsettled:
         step = success or refusal
         ending = None if step is None else endings.decode(step.record)

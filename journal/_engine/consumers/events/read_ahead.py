@@ -36,7 +36,7 @@ _WORDS_MAX: Final = 4
 class _Page(msgspec.Struct, frozen=True):
     """Some accepted effects by their row's key, and what the handle knew when it read them."""
 
-    rows: dict[bytes, storage.Row] = {}
+    rows: dict[bytes, storage.StoredRow] = {}
     head: int = 0
     restored_at: int = 0
     expires_at: float = 0
@@ -58,7 +58,7 @@ class ReadAhead:
         self._has_event_keys = False
         self._words: tuple[object, ...] = ()
 
-    def find(self, keys: list[bytes]) -> list[storage.Row | None] | None:
+    def find(self, keys: list[bytes]) -> list[storage.StoredRow | None] | None:
         """Return the rows if all of them were read ahead, and are still fresh."""
         page, store = self._page, self._ctx.store
         rows = list(map(page.rows.get, keys))
@@ -70,7 +70,7 @@ class ReadAhead:
         self._events_min = _EVENTS_MIN
         return rows
 
-    def read(self, calls: list[EffectCall], reader: storage.Reader) -> list[storage.Row | None]:
+    def read(self, calls: list[EffectCall], reader: storage.Reader) -> list[storage.StoredRow | None]:
         """Read the rows of one event's effects. After a few settled events, also read those of the next ones."""
         keys = [call.row_key for call in calls]
         if all(map(self._learn_prefix, calls)) and grown(self._streak) >= self._events_min:
@@ -96,13 +96,13 @@ class ReadAhead:
 
     def _read_with_next(
         self, keys: list[bytes], position: int, count: int, reader: storage.Reader
-    ) -> list[storage.Row | None]:
+    ) -> list[storage.StoredRow | None]:
         events = self.events
         start = max(bisect_right(events, position, key=attrgetter("position")) - 1, 0)
         restored_at = self._ctx.store.restored_at
         expires_at = self._ctx.monotonic() + FRESH_SECONDS  # The reply may take long, and be old when it arrives.
         locate = methodcaller("locate", self._ranges(events[start : start + count]), _EFFECTS_PER_PREFIX)
-        rows: list[storage.Row | None]
+        rows: list[storage.StoredRow | None]
         head, rows, located = storage.read_together(reader, methodcaller("head"), methodcaller("get", keys), locate)
         row_keys = {position: key for found in located for key, position in found.items()}
         # Unlike `get`, this read ends early if the results are large.
@@ -119,7 +119,7 @@ class ReadAhead:
         return [(prefix, storage.prefix_end(prefix)) for prefix in prefixes]
 
 
-def _is_success(row: storage.Row, row_key: bytes | None) -> bool:
+def _is_success(row: storage.StoredRow, row_key: bytes | None) -> bool:
     """Return whether a record is an intact success, and belongs to the index row that has led to it."""
     entry = row.record
     is_accepted = row.problem is None and type(entry) is StoredEffectEvent and entry.phase is ACCEPTED

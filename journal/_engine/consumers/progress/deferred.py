@@ -42,7 +42,7 @@ def row_key(kind: bytes, name: str, position: int) -> bytes:
 
 def _scan(
     reader: storage.Reader, kind: bytes, name: str, after: int, through: int
-) -> Iterator[tuple[int, storage.Row]]:
+) -> Iterator[tuple[int, storage.StoredRow]]:
     rows = storage.scan_range(reader, row_key(kind, name, after + 1), row_key(kind, name, through) + b"\x00")
     return ((int.from_bytes(row.key[-8:]), row) for row in storage.checked(rows))
 

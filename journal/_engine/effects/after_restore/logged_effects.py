@@ -103,7 +103,7 @@ def remember(effects: list[LoggedEffectRow], reader: storage.Reader, _: object) 
     return storage.Write(records=late_successes, rows=list(new_rows.items()), answer=repeated)
 
 
-def _read_related(reader: storage.Reader, effects: list[LoggedEffectRow]) -> dict[str, list[storage.Row]]:
+def _read_related(reader: storage.Reader, effects: list[LoggedEffectRow]) -> dict[str, list[storage.StoredRow]]:
     """Return each key's earlier row, followed by its state or tombstone. One read fetches the whole batch."""
     wanted = []
     for effect in effects:
@@ -111,7 +111,7 @@ def _read_related(reader: storage.Reader, effects: list[LoggedEffectRow]) -> dic
         for encoded_key in keys_with_text(effect.key):
             wanted += [(effect.key, key) for key in ledger.row_keys(encoded_key)]
     rows = reader.get([key for _, key in wanted])
-    related: dict[str, list[storage.Row]] = {effect.key: [] for effect in effects}
+    related: dict[str, list[storage.StoredRow]] = {effect.key: [] for effect in effects}
     for (text, _), row in zip(wanted, rows, strict=True):
         if row is not None:
             related[text].append(row)
@@ -213,12 +213,12 @@ def forgetting(ctx: Context, key: Key, logged: LoggedEffectRow | None, write: st
     return write
 
 
-def decode(row: storage.Row) -> LoggedEffectRow:
+def decode(row: storage.StoredRow) -> LoggedEffectRow:
     """Decode the row of a logged effect, or raise `CorruptRecordError`."""
     return storage.decode_row(row, LoggedEffectRow)
 
 
-def pick(rows: Iterable[storage.Row | None]) -> LoggedEffectRow | None:
+def pick(rows: Iterable[storage.StoredRow | None]) -> LoggedEffectRow | None:
     """Decode the row that was found at one of an effect's `row_keys`, or return `None`."""
     return next((decode(row) for row in rows if row is not None), None)
 

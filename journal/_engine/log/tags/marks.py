@@ -10,11 +10,11 @@ from msgspec.structs import replace
 from journal._base.format.packing import encode
 from journal._base.format.records import RequiredTag, RequiredTags, TagMarkRow, TagsRecord
 from journal._base.format.tables import TAG_COMPLETE
-from journal._base.storage import Reader, Row, Write, decode_row
+from journal._base.storage import Reader, StoredRow, Write, decode_row
 from journal._engine.log.tag_declarations import DeclaredTag
 
 
-def mark_of(row: Row | None) -> TagMarkRow:
+def mark_of(row: StoredRow | None) -> TagMarkRow:
     """Return the mark in a row. A tag without one is new."""
     if row is None:
         return TagMarkRow()
@@ -27,7 +27,7 @@ def read_mark(reader: Reader, declared: DeclaredTag) -> TagMarkRow:
     return mark_of(reader.get([declared.mark_key])[0])
 
 
-def required_of(row: Row | None) -> RequiredTags:
+def required_of(row: StoredRow | None) -> RequiredTags:
     """Return the tags in the row `TAG_COMPLETE`."""
     return {} if row is None else decode_row(row, RequiredTags)
 

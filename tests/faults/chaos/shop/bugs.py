@@ -8,7 +8,7 @@ from unittest import mock
 import msgspec
 
 from journal import Committed, Journal, Transaction
-from journal._base.storage import Row
+from journal._base.storage import StoredRow
 from journal._engine.consumers.pages import Pager
 from journal._engine.effects import lookups, outcomes
 from journal._engine.log.tags.reading import TagSelection
@@ -39,7 +39,7 @@ def _reverse_the_effects(real: Any, event: Any) -> Any:
 
 def _forget_earlier_attempts(real: Any, progress: Any, started: Any, error: Exception) -> Any:
     record = msgspec.structs.replace(started.record, may_have_happened=False)
-    return real(progress, Row(b"", started.position, record), error)
+    return real(progress, StoredRow(b"", started.position, record), error)
 
 
 def _with_a_key_per_process(real: Any, event: Committed, action: str) -> Any:

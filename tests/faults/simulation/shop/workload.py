@@ -24,7 +24,7 @@ from journal._base.format.records import (
 )
 from journal._base.format.tables import LOG_SECRET_KEY
 from journal._base.primitives import holds
-from journal._base.storage import Pending, Receipt, Row, Write
+from journal._base.storage import Pending, Receipt, StoredRow, Write
 from journal._engine.commands.execution import _RejectedError
 from journal._engine.log.cursors import read_cursor
 from journal._engine.logging.log_writer import EventLog
@@ -443,7 +443,7 @@ class ShopSimulation(Simulation):
         self._model.note_time(is_releasing=self._is_running("release"), is_freeing=self._is_running("free"))
         self._cron.note_time()
 
-    def check_record(self, process: Process, row: Row) -> None:
+    def check_record(self, process: Process, row: StoredRow) -> None:
         if isinstance(row.record, StoredEffectEvent):
             self.sagas.check_record(row.record)
 
