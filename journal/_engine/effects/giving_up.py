@@ -33,6 +33,7 @@ _EXPLANATIONS: Final = {
     UNWANTED: "give_up_if returned True",
     OUT_OF_TIME: "it has failed for longer than give_up_after",
 }
+_BY_GATE: Final = "it was for a version of its row that has since been edited, removed or left out"
 _GAVE_UP_BEFORE_RESTORE: Final = (
     "the old logs show that it gave up, and its key doesn't tell whether that was for this event. If it was, park this "
     "event, and finish any compensation by hand. Otherwise, give this event's effect a key of its own"
@@ -109,7 +110,7 @@ def record(
     call = progress.call
     if state is not None:
         yield from intents.check_no_late_success(call, state)
-    error = describe(cause, state)
+    error = describe(call, cause, state)
     failure = ledger.give_up(state, intents.new_event(progress, None), cause, reason, error)
     failure = replace(failure, may_have_happened=may_have_happened)
     write = intents.guarded(progress, ledger.conclude(state, [failure]))
@@ -123,9 +124,10 @@ def record(
         yield Log("warning", "effect_failed_in_doubt", {"key": call.key, "error": error, "advice": advice})
 
 
-def describe(cause: GiveUpCause, state: State | None) -> str:
+def describe(call: EffectCall, cause: GiveUpCause, state: State | None) -> str:
     """Return the `error` of the record with which an effect gives up."""
-    text = f"{cause}: {_EXPLANATIONS[cause]}"
+    is_by_gate = cause == UNWANTED and call.ask_gate is not None and call.is_unwanted is None
+    text = f"{cause}: {_BY_GATE if is_by_gate else _EXPLANATIONS[cause]}"
     if state is None or not state.record.error:
         return text
     return f"{text} (last error: {state.record.error})"[:TEXT_CHARS_MAX]

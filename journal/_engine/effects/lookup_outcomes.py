@@ -48,7 +48,7 @@ def record(lookup: Lookup, outcome: StoredEffectEvent) -> Steps[State | None]:
     progress = lookup.progress
     is_in_doubt = outcome.phase is UNCERTAIN and not ledger.is_logged_success(outcome)
     if is_in_doubt and progress.give_up_cause is not None:
-        error = outcome.error or giving_up.describe(progress.give_up_cause, lookup.state)
+        error = outcome.error or giving_up.describe(progress.call, progress.give_up_cause, lookup.state)
         outcome = msgspec.structs.replace(outcome, gave_up=progress.give_up_cause, error=error)
     entries = [outcome] if lookup.attempt is lookup.state else [lookup.attempt.record, outcome]
     write = ledger.conclude(lookup.state, entries)

@@ -201,3 +201,12 @@ def test_remove_missing_finishes_a_removal_that_was_deferred(sync):
 
     assert states(sync.fail({"a": 1}, "before", ("push", "b"), remove_missing=1)) == {"b": "waiting"}
     assert (sync.left({"a": 1}, remove_missing=1), sync.pushed[2:]) == ({}, [("b", None)])
+
+
+def test_attempt_that_an_edit_leaves_uncertain_is_explained_by_the_edit(payouts):
+    payouts.bank_has = "keys"
+    payouts.fail(file_of("a"), "after", ("pay", "a"), TimeoutError)
+
+    (row,) = payouts.run(file_of("a", 5)).left
+
+    assert (row.state, "has since been edited" in row.error) == ("uncertain", True)
