@@ -42,7 +42,8 @@ def run(
     """Bring a journal and its providers up to date with some rows. See `Journal.run_rows`."""
     name = given.name
     check_function(intents, "intents", ("row",), ctx.is_async, may_yield=True)
-    prepare_options(ctx, WalkOptions(intents=intents))  # The wrapper would hide that it doesn't suit the API.
+    unwrapped: WalkOptions[Any] = WalkOptions(intents=intents)
+    prepare_options(ctx, unwrapped)  # The wrapper would hide that it doesn't suit the API.
     if on_progress is not None:
         check_function(on_progress, "on_progress", ("done", "total"))
     intents_of_event = _for_events(intents)
