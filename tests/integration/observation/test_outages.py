@@ -107,7 +107,8 @@ def test_outage_offers_to_park_or_dismiss_only_for_one_stream(airline: Airline) 
         one_stream, its_page = status(airline, "--stream=ann"), client.get("consumer?name=trips&stream=ann").text
 
     assert "An event is parked" in whole
-    assert {command.split()[1] for command in commands_in(whole)} == {"show", "retry"}
+    assert {command.split()[1] for command in commands_in(whole)} == {"show", "retry", "resolve"}
+    assert all("cyd" in command for command in commands_in(whole) if "resolve" in command)  # It was parked.
     assert {"park", "dismiss"} <= {command.split()[1] for command in commands_in(one_stream)}
     for offer in ("park_event", "dismiss_"):
         assert (offer in page, offer in its_page) == (False, True)
