@@ -90,11 +90,11 @@ class Service(contextlib.ExitStack):
         return numbers
 
     def withdraw(self, number: int) -> None:
-        self._request(f"advert/{number} cancelled None", "DELETE", f"/adverts/{number}")
+        self._request(f"advert/{number} cancelled", "DELETE", f"/adverts/{number}")
 
     def send_webhook(self, number: int, is_approved: bool) -> None:
         params = {"ad": number, "is_approved": is_approved}
-        decision = "answered approval" if is_approved else "cancelled None"
+        decision = "answered approval" if is_approved else "cancelled"
         self._request(f"advert/{number} {decision}", "POST", "/webhooks/reviews", params=params)
 
     def set_hours_ago(self, hours: int) -> None:
@@ -370,7 +370,7 @@ def resolve_mails(service: Service) -> None:
 def check_losses(report: Any) -> None:
     """Check that the backup lacks each kind of request and effect."""
     op_ids = [loss["op_id"] for loss in report["lost"]]
-    for part in ("started", "cancelled None", "answered approval", "waiting@", "ended@", "done@", "undone@"):
+    for part in ("started", "cancelled", "answered approval", "waiting@", "ended@", "done@", "undone@"):
         assert any(part in op_id for op_id in op_ids), part
     assert any(loss["kind"] == "timer event" for loss in report["lost"])
     key_parts = {part for effect in report["not_redone"] for part in json.loads(effect["key"])}
