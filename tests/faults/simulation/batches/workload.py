@@ -14,7 +14,7 @@ from journal._ops.reports import leftovers
 from tests.faults.simulation.batches.books import KINDS, OUTAGES
 from tests.faults.simulation.batches.checks import Checks
 from tests.faults.simulation.batches.operator import CURSOR, Operator
-from tests.faults.simulation.batches.rows import ACTIONS, StoredRow
+from tests.faults.simulation.batches.rows import ACTIONS, Row
 from tests.faults.simulation.processes import Observer, Process, current_call
 from tests.faults.simulation.runs import RunSimulation, WakingProcess
 from tests.faults.simulation.scheduler import pause
@@ -90,7 +90,7 @@ class BatchSimulation(RunSimulation):
         self.outages: dict[str, str] = {}
         self.operator = Operator(self)
         streams = [f"row-{number}" for number in range(self.setting("rows", 2, 4, 4, 4, 8, 8, 20))]
-        self.rows = {stream: StoredRow(self, stream) for stream in streams}
+        self.rows = {stream: Row(self, stream) for stream in streams}
         self._left: Sequence[Leftover] = ()
         self._started = 0  # the number of calls so far
         self.coverage.clear()
@@ -133,10 +133,10 @@ class BatchSimulation(RunSimulation):
         self.coverage[OVERLAPS] += any(call.name.startswith("run") for call in self.calls)
         self.log(f"{process} starts with {options | {'intents': ...}}")
 
-        def count_versions() -> dict[StoredRow, int]:
+        def count_versions() -> dict[Row, int]:
             return {row: len(row.positions) for row in self.rows.values() if row.positions}
 
-        def check(versions: dict[StoredRow, int], settled: Settled) -> None:
+        def check(versions: dict[Row, int], settled: Settled) -> None:
             if not process.is_killed:
                 self._left = settled.left
                 self.log(
