@@ -119,6 +119,7 @@ class ShopSimulation(Simulation):
         super().__init__(seed, defaults | (settings or {}))
         self.uses_time = self.setting("time", False, False, True)
         self.clock_offset = START_SECONDS
+        self._latest_seconds = 0  # the latest time from which the clock has jumped
         self.stall_probability = min(self.stall_probability, 0.02)
         self._fault_levels = (0.0, 0.0, 0.0, 0.02, 0.05)
         self.fault_probabilities["reply-lost"] = self.setting("reply-lost", 0, 0.1, 0.4)
@@ -415,6 +416,7 @@ class ShopSimulation(Simulation):
 
     def jump_clock(self, seconds: int) -> None:
         """Move the clock forward or back."""
+        self._latest_seconds = max(self._latest_seconds, self.seconds)
         self.clock_offset += seconds
         self.coverage[FORWARD if seconds > 0 else BACK] += 1
         self.log(f"the clock jumps by {seconds} to {self.seconds}")
@@ -498,7 +500,9 @@ class ShopSimulation(Simulation):
         self.drain(self.checked_step)
         # A cron doesn't count again after a step back that could be mere skew, so it can be one tick ahead.
         self.check(self._cron.due and self._cron.due <= self.seconds + 2 * CRON_SECONDS, "cron is in the future")
-        self.clock_offset += max([2 * CRON_SECONDS, *(timer.due - self.seconds for timer in self._model.pending)])
+        # A delay that was stored while the clock was ahead would take real time, of which these steps have little.
+        times = [self._latest_seconds + 2 * CRON_SECONDS, *(timer.due for timer in self._model.pending)]
+        self.clock_offset += max([2 * CRON_SECONDS, *(time - self.seconds for time in times)])
         end = self.steps + UNBLOCKING_STEPS_MAX
         while unfinished := self._unfinished():
             self.check(self.steps < end, unfinished, self._model.pending)
