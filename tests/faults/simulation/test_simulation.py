@@ -50,6 +50,7 @@ def test_invariants_hold(workload: type[Simulation], block: int) -> None:
         workload(seed).run()
 
 
+@pytest.mark.timeout(900)  # The shop needs over two minutes of a core, which CI shares between several processes.
 @pytest.mark.parametrize("workload", CONSUMER_SEEDS_MIN)
 def test_invariants_of_consumers_hold_in_every_counted_situation(workload: type[Simulation]) -> None:
     coverage: Counter[str] = Counter()

@@ -91,6 +91,7 @@ def tickets(monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
         del sys.modules[name]
 
 
+@pytest.mark.timeout(900)  # It needs a minute and a half of a core, which CI shares between several processes.
 def test_ticket_customer_ends_with_either_the_seat_or_the_money(tickets: Any) -> None:
     domain = import_module("domain")
 
