@@ -22,11 +22,15 @@ class Remedy(msgspec.Struct, _Response, frozen=True, repr_omit_defaults=True):
         action: The name of a method of `Admin`, such as "park_event" or "retry_consumer". An action that only the
             command line and the web interface combine into one step has a name of its own, such as "resolve_group".
         purpose: When or why to use it, with any warning, in English. It introduces the command, and has no final
-            punctuation.
+            punctuation. It names the `subject`, and says which effects the action will run or drop, as far as they
+            are recorded.
         arguments: The method's arguments by name, without `actor` and `reason`. If `dry_run` is among them, the remedy
             is a preview.
         reason: A suggestion for the action's `reason`. It is empty if the action takes none, or you have to explain.
         outcome: For a resolution, the outcome to which `purpose` refers. If it is `None`, the choice is yours.
+        subject: A short name for what it applies to, such as "row 'bob'" or "step 'charge' of order/7". It is empty if
+            that is the whole journal.
+        position: The position of the first event that it covers, if `arguments` doesn't have a `position`.
     """
 
     action: str
@@ -34,6 +38,8 @@ class Remedy(msgspec.Struct, _Response, frozen=True, repr_omit_defaults=True):
     arguments: dict[str, Any] = {}
     reason: str = ""
     outcome: Literal["accepted", "not-performed", "uncertain", "as-found"] | None = None
+    subject: str = ""
+    position: int | None = None
 
 
 class Problem(msgspec.Struct, _Response, frozen=True, repr_omit_defaults=True):

@@ -17,6 +17,7 @@ from journal._base.codec.text import format_key, truncate
 from journal._base.format.records import OperationRecord
 from journal._base.storage import Reader
 from journal._engine.effects.ledger import read_state
+from journal._ops.reports.key_names import names_in
 from journal._ops.retention.history import event_position_in_key
 from journal.errors import JournalError, StoredKey
 
@@ -24,6 +25,10 @@ _WORDS: Final = re.compile(rb'"([A-Za-z][A-Za-z _-]{0,39})"')
 """Matches the JSON of an event that is only a name, such as "placed" or "timed out"."""
 _GENERATED_ID: Final = re.compile(r"#|[0-9a-f]{12}|.{41}")
 """Finds what marks the ID of a timer's or a command's event, a UUID, or any other ID that is too long to read."""
+_ROW_VERSION: Final = re.compile(r"version-\d+-[0-9a-f]{16}")
+"""Matches the ID that `run_rows` gives to a version of a row."""
+_SAGA_ACTIONS: Final = {"step": ("step", "of"), "undo": ("undo of", "in")}
+"""For the second part of a saga's key: the words before the step's name, and before the saga's stream."""
 _NAME_CHARS_MAX: Final = 100
 """The sender of a webhook chooses its `type`, which can be as long as the event."""
 
@@ -53,33 +58,56 @@ def type_of(event: OperationRecord) -> str | None:
 
 def event_type(reader: Reader, position: int | None) -> str | None:
     """Return the type of the event at a position, or `None` if it has none or cannot be read."""
-    event = _read_event(reader, position)
+    event = read_event(reader, position)
     return type_of(event) if event else None
 
 
 def event_label(reader: Reader, position: int | None) -> str | None:
     """Return what people call the event at a position, or `None` if it can only be named by its ID."""
-    event = _read_event(reader, position)
+    event = read_event(reader, position)
     return _label_of(event) if event else None
 
 
 def effect_label(reader: Reader, key: StoredKey) -> str:
     """Return what an effect does, and for which event in which stream, as far as that is known."""
+    if _is_of_saga(key):
+        return f"{action_label(key, None)} {_SAGA_ACTIONS[str(key[1])][1]} {format_key(str(key[0]))}"
     event = None
     with contextlib.suppress(JournalError):  # A report on a damaged journal must still be shown.
         encoded = encode_key(key)
         state = read_state(reader, encoded)
         position = getattr(state.record, "event_position", 0) if state else 0
-        event = _read_event(reader, position or event_position_in_key(reader, encoded))
+        event = read_event(reader, position or event_position_in_key(reader, encoded))
     action = action_label(key, event)
     if event is None:
         return action
-    name = _label_of(event) or repr(event.op_id)
-    return f"{action} for {name} in {format_key(event.stream)}"
+    place = f"row {event.stream!r}" if is_row(event) else f"{event_name(event)} in {format_key(event.stream)}"
+    return f"{action} for {place}"
+
+
+def event_name(event: OperationRecord) -> str:
+    """Return what people call an event, or else its ID."""
+    return _label_of(event) or repr(event.op_id)
+
+
+def is_row(event: OperationRecord) -> bool:
+    """Return whether an event looks like a version of a row, whose ID is its stream."""
+    return _ROW_VERSION.fullmatch(event.op_id) is not None
+
+
+def kind_label(key: StoredKey) -> str:
+    """Return what an effect has in common with those of other events, such as "charge"."""
+    return action_label(key, None) if _is_of_saga(key) else format_key(names_in(key)[-1])
+
+
+def _is_of_saga(key: StoredKey) -> bool:
+    return isinstance(key, tuple) and len(key) == 3 and key[1] in _SAGA_ACTIONS and "/" in str(key[0])
 
 
 def action_label(key: StoredKey, event: OperationRecord | None) -> str:
     """Return the start of `effect_label`: the parts of a key, without those that only identify its event."""
+    if _is_of_saga(key):
+        return f"{_SAGA_ACTIONS[str(key[1])][0]} {key[2]!r}"
     parts = list(key) if isinstance(key, tuple) else [key]
     if event is not None:
         if parts[:3] == [event.stream, event.epoch, event.op_id]:
@@ -94,13 +122,14 @@ def _label_of(event: OperationRecord) -> str | None:
     name = type_of(event)
     if name is None:
         return None
-    is_repeated = event.op_id.casefold() in (name.casefold(), event.stream.casefold())
+    is_repeated = event.op_id.casefold() in (name.casefold(), event.stream.casefold(), *name.split())
     if is_repeated or _GENERATED_ID.search(event.op_id):
         return format_key(name)
     return f"{format_key(name)} {event.op_id!r}"
 
 
-def _read_event(reader: Reader, position: int | None) -> OperationRecord | None:
+def read_event(reader: Reader, position: int | None) -> OperationRecord | None:
+    """Return the event at a position, or `None` if there is none or it cannot be read."""
     try:
         rows = reader.read_log(position - 1, 1) if position else []
     except JournalError:  # The report is still useful without the label.

@@ -9,13 +9,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from journal._base.codec.text import one_line
+from journal._base.codec.text import one_line, truncate
 from journal._base.support.times import to_datetime
 from journal._engine.log.cursors import keeps_going
 from journal._ops.reports import remedies
 from journal._ops.reports.action_lists import action_of, needs_operator
 from journal._ops.reports.cursor_advice import join_paragraphs
 from journal._ops.reports.cursor_facts import WAITING_NANOSECONDS_MAX, CursorFacts
+from journal._ops.reports.labels import kind_label
 from journal._ops.reports.waiting import FailedRetries
 from journal.values.admin import CursorAction
 from journal.values.problems import Problem, Remedy
@@ -26,6 +27,8 @@ _PROBLEMS: Final = {
     "failed": ("retry-failed", "The retry of a parked event has failed"),
 }
 """The reason and the summary for each last action."""
+_KINDS_CHARS_MAX: Final = 200
+"""Enough for a dozen kinds of effect. If keys contain names, each event can seem to have its own."""
 _OVERDUE_ADVICE: Final = (
     "It has been parked for a week or more. It blocks the deletion of newer events until it runs or is dismissed."
 )
@@ -74,10 +77,14 @@ def find_parked(facts: CursorFacts, parked: tuple[CursorAction, ...], *, is_in_o
 
 def _for_all(name: str, parked: tuple[CursorAction, ...], *, may_dismiss: bool) -> Iterator[Remedy]:
     """Offer to finish all the repairs that wait for an operator at once, if there are several."""
-    count = sum(1 for last in parked if needs_operator(last) or last.waits_for)
-    if count > 1 and any(map(needs_operator, parked)):
-        events = f"the {count:,} that were resolved, or whose retry has failed or is blocked"
-        yield Remedy("retry_all", f"To retry {events}", {"name": name}, "fixed")
+    covered = [last for last in parked if needs_operator(last) or last.waits_for]
+    if len(covered) > 1 and any(map(needs_operator, parked)):
+        subject = f"{len(covered):,} events of consumer {name!r}"
+        kinds = sorted({kind_label(last.key) for last in covered if last.key})
+        events = "the {subject} that were resolved, or whose retry has failed or is blocked"
+        stops = f". They have stopped at {truncate(', '.join(kinds), _KINDS_CHARS_MAX)}" if kinds else ""
+        purpose = f"To retry {events}, which runs their remaining effects{stops}"
+        yield Remedy("retry_all", purpose, {"name": name}, "fixed", subject=subject)
         if may_dismiss:
-            purpose = f"To dismiss {events}, which drops their remaining effects, including any undo"
-            yield Remedy("dismiss_all", purpose, {"name": name}, "no longer needed")
+            purpose = f"To dismiss {events}, which drops their remaining effects, including any undo{stops}"
+            yield Remedy("dismiss_all", purpose, {"name": name}, "no longer needed", subject=subject)

@@ -9,6 +9,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from journal._base.codec.keys import decode_key
+from journal._base.codec.text import format_count
 from journal._base.format.records import FAILED
 from journal._base.storage import Reader
 from journal._engine.consumers.repairs import cursor_actions
@@ -45,7 +46,7 @@ def for_failure(
     """
     if holders and can_release(facts.store):
         for name, subject in holders:
-            purpose = f"If you can't wait for what {subject} {name!r} has lost, release it now. {RELEASE_WARNING}"
+            purpose = f"If you can't wait for what {{subject}} has lost, release it now. {RELEASE_WARNING}"
             yield Remedy("release", purpose.removesuffix("."), {f"{subject}s": [name]}, "checked")
     yield from _for_effect(facts, failed)
     # The outage has one retry for all of its events. Parking one of them would only bring the next into the report.
@@ -72,19 +73,19 @@ def _for_effect(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:
             # A resolution must name the new attempt, which the operator's earlier check doesn't cover.
             yield from for_attempt(facts.store, state)
         case "uncertain":
-            yield Remedy("resolve", "To record the outcome", {"key": problem.key}, CHECKED)
+            yield Remedy("resolve", "To record the outcome of {subject}", {"key": problem.key}, CHECKED)
         case "proof-rejected":
-            purpose = f"{WITH_RESULT}. To record that it happened"
+            purpose = f"{WITH_RESULT}. To record that {{subject}} happened"
             yield Remedy("resolve", purpose, {"key": problem.key}, "result cannot be stored", "accepted")
         case "orphaned" if ledger.is_open(state) or ledger.awaits_resolution(state.record):
             yield to_show(problem.key)
-            yield Remedy("resolve", "To record whether it happened", {"key": problem.key}, CHECKED)
+            yield Remedy("resolve", "To record whether {subject} happened", {"key": problem.key}, CHECKED)
         case "owner-silent":
             yield to_retire(f"{state.record.owner:016x}")
         case "dismissed":
-            yield to_resolve(state, "accepted", "If it has happened, even by hand")
+            yield to_resolve(state, "accepted", "If {subject} has happened, even by hand")
             other = state.record.consumer
-            purpose = f"To send it after all, along with the event's other effects in {other!r}"
+            purpose = f"To send it after all, retry {{subject}} in {other!r}"
             yield from to_revive(facts, other, state.record.event_position, purpose)
         case _:
             yield to_show(problem.key)
@@ -93,12 +94,12 @@ def _for_effect(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:
 def for_attempt(reader: Reader, state: ledger.State) -> Iterator[Remedy]:
     """Yield a remedy for each possible outcome of an effect's latest attempt."""
     if ledger.is_found(state.record):
-        yield Remedy("describe_effect", "To see what the lookup found", {"key": decode_key(state.record.key)})
-        yield to_resolve(state, "as-found", "If that is a success of this effect, accept it")
+        yield Remedy("describe_effect", "To see what was found for {subject}", {"key": decode_key(state.record.key)})
+        yield to_resolve(state, "as-found", "If that is a success of {subject}, accept it")
     else:
-        yield to_resolve(state, "accepted", "If it happened")
+        yield to_resolve(state, "accepted", "If {subject} happened")
     if not ledger.is_logged_success(state.record) and not checks.has_known_success(reader, state.record):
-        yield to_resolve(state, "not-performed", "If no attempt succeeded, let it run again")
+        yield to_resolve(state, "not-performed", "If no attempt at {subject} succeeded, let it be sent again")
 
 
 def to_resolve(state: ledger.State, outcome: Any, purpose: str) -> Remedy:
@@ -109,8 +110,8 @@ def to_resolve(state: ledger.State, outcome: Any, purpose: str) -> Remedy:
 
 def to_retire(owner: str) -> Remedy:
     """Offer to retire a process that no longer responds."""
-    purpose = "Once you are sure that the process has ended"
-    return Remedy("retire_owner", purpose, {"owner": owner}, "its process has ended")
+    purpose = "Once you are sure that {subject} has ended"
+    return Remedy("retire_owner", purpose, {"owner": owner}, "its process has ended", subject=f"process {owner}")
 
 
 def to_revive(facts: CursorFacts, name: str, position: int, purpose: str) -> Iterator[Remedy]:
@@ -124,31 +125,38 @@ def to_revive(facts: CursorFacts, name: str, position: int, purpose: str) -> Ite
 
 def to_show(key: StoredKey | None) -> Remedy:
     """Offer to look at an effect."""
-    return Remedy("describe_effect", "To see the effect's history", {"key": key})
+    return Remedy("describe_effect", "To see the history of {subject}", {"key": key})
 
 
 def _to_hurry(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:
     problem = failed.problem
     position = None if failed.row is None else problem.position
     if failed.delay_ends_at is not None:
-        yield from to_retry(facts, position, "To end the delay early", "the limit was raised")
+        yield from to_retry(facts, position, "To end the delay of {subject} early", "the limit was raised")
     elif facts.has_retry_loop and problem.reason == "changed":
-        yield from to_retry(facts, position, "A retry only helps once you have allowed the change", "allowed")
+        yield from to_retry(facts, position, "Once you have allowed the change, retry {subject}", "allowed")
     elif facts.has_retry_loop and problem.reason in (*_FIXABLE_REASONS, "resolved", "unresolved"):
-        yield from to_retry(facts, position, "To retry now", "fixed")
+        yield from to_retry(facts, position, "To retry {subject} now", "fixed")
 
 
 def to_retry(facts: CursorFacts, position: int | None, purpose: str, reason: str) -> Iterator[Remedy]:
     """Offer to end the delay of one waiting event, or of all. That does nothing during a pause."""
     store, name, row = facts.store, facts.name, facts.row
+    stopped_at = None
     if position is None:
         is_accepted = checks.has_delay(store, name, row)
+        if (stop := facts.failure or facts.poll) and (event := facts.stopped_at(stop)):
+            stopped_at = event.position
+        if facts.waiting.deferred:
+            purpose += f". This covers {format_count(facts.waiting.deferred, 'waiting event')}"
     elif last := facts.parked.get(position):
         is_accepted = _is_accepted(partial(checks.check_retry, store, name, row, last))
     else:
         is_accepted = checks.is_waiting(store, name, row, position)
     if is_accepted and facts.pause is None:
-        yield Remedy("retry_consumer", purpose, _without_defaults(name=name, position=position), reason)
+        yield Remedy(
+            "retry_consumer", purpose, _without_defaults(name=name, position=position), reason, position=stopped_at
+        )
 
 
 def _to_pass(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:
@@ -163,8 +171,9 @@ def _to_pass(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:
         yield from to_park(facts, problem, failed.state)
     # A dismissal would even drop that undo. Someone who asks about one stream may know that its customer has left.
     if failed.row and failed.row.behind and (facts.selection.stream or not is_being_retried):
-        purpose = "To preview dismissing all of this stream's waiting events, including any undo"
-        yield Remedy("dismiss_stream", purpose, {"name": facts.name, "stream": problem.stream, "dry_run": True})
+        purpose = f"To preview dismissing {{subject}}, and {format_count(failed.row.behind, 'event')} behind it"
+        stream = {"name": facts.name, "stream": problem.stream, "dry_run": True}
+        yield Remedy("dismiss_stream", purpose, stream, position=problem.position)
 
 
 def _to_do_by_hand(state: ledger.State | None, sequel: str) -> Iterator[Remedy]:
@@ -174,7 +183,9 @@ def _to_do_by_hand(state: ledger.State | None, sequel: str) -> Iterator[Remedy]:
     if ledger.is_permanent(state.record) or ledger.may_have_happened(state.record):
         return
     # If the operator acted first, a retry could succeed before the resolution, and the effect would happen twice.
-    purpose = f"To do the effect by hand, record it as done first, so that no retry repeats it. {sequel}. {WITH_RESULT}"
+    purpose = (
+        f"To do {{subject}} by hand, record it as done first, so that no retry repeats it. {sequel}. {WITH_RESULT}"
+    )
     yield replace(to_resolve(state, "accepted", purpose), reason="done by hand")
 
 
@@ -187,8 +198,8 @@ def to_park(facts: CursorFacts, problem: Problem, state: ledger.State | None = N
     if facts.row.kind is None:
         force = force or not _is_accepted(partial(checks.check_outcomes_known, name, facts.row, position, unfinished))
         move = _without_defaults(name=name, to=position, force=force) | {"expected_position": facts.row.cursor}
-        purpose = "To continue without this event's remaining effects, once your program reads the saved cursor again"
-        yield Remedy("move_cursor", purpose, move, "blocks later events")
+        purpose = "To continue after {subject}, once your program reads the saved cursor again"
+        yield Remedy("move_cursor", purpose, move, "blocks later events", position=position)
         return
 
     def check() -> None:
@@ -196,8 +207,8 @@ def to_park(facts: CursorFacts, problem: Problem, state: ledger.State | None = N
         parking.check(facts.store, facts.row, facts.survey.indexes, unfinished, force=force)
 
     if position not in facts.parked and _is_accepted(check):
-        later = "resolve the effect" if force else "run its remaining effects"
-        purpose = f"To park this event now and {later} later (an undo may have to wait until then)"
+        later = "resolve its effect" if force else "retry it"
+        purpose = f"To park {{subject}} now and {later} later (an undo may have to wait until then)"
         if problem.provider and problem.reason in RETRIED_REASONS:
             warning = (
                 f"If provider {problem.provider!r} has an outage, parking won't help: its next event will fail too."
@@ -216,28 +227,38 @@ def for_parked(
     state = ledger.read_effect(facts.store, last.key) if last.key else None
     record = ledger.record_of(state)
     in_doubt = record if record and last.action == "failed" and needs_resolution(record) else None
-    if not _is_accepted(partial(checks.check_retry, facts.store, facts.name, facts.row, last)):
-        if record is not None:
-            yield Remedy("describe_effect", "A retry wouldn't send its effect. To see what would", {"key": record.key})
-    elif not listed.waits_for and not (in_doubt and in_doubt.phase == "uncertain"):
-        yield Remedy("retry_consumer", "To retry it", event, "fixed")
+    can_retry = _is_accepted(partial(checks.check_retry, facts.store, facts.name, facts.row, last))
+    # A retry would stop at a rejection again, whichever effect the event was parked for.
+    if rejected := checks.read_rejection(facts.store, facts.name, listed.position or 0):
+        yield _to_resend(rejected)
+    elif can_retry and not listed.waits_for and not (in_doubt and in_doubt.phase == "uncertain"):
+        yield Remedy("retry_consumer", "To retry {subject}", event, "fixed")
         yield from _to_do_by_hand(state, "Then retry the event to run its remaining effects")
     if in_doubt:
         purpose = (
-            "Its effect may have happened. Check with the provider before you dismiss the event. "
+            "Before you dismiss the event, check with the provider whether {subject} happened. "
             "If you can't find out, record that its outcome is unknown"
         )
         effect = {"key": in_doubt.key, "expected_position": in_doubt.position}
         yield Remedy("resolve", purpose, effect, CHECKED, "uncertain")
     if may_dismiss and _is_accepted(partial(checks.check_dismissal, facts.store, last)):
-        unblocks = "unblocks the retries behind it but " if blocks_retries else ""
-        purpose = f"To dismiss it, which {unblocks}drops its remaining effects, including any undo"
-        yield Remedy("dismiss_event", purpose, event, "no longer needed")
+        unblocks = ", which unblocks the retries behind it" if blocks_retries else ""
+        yield Remedy("dismiss_event", f"To dismiss {{subject}}{unblocks}", event, "no longer needed")
+
+
+def _to_resend(rejected: ledger.State) -> Remedy:
+    """Offer to send an effect again that has failed permanently, followed by the rest of its event."""
+    condition = "no attempt succeeded" if rejected.record.may_have_happened else "you have fixed the cause"
+    purpose = f"If {condition}, resend {{subject}}, which was rejected. The event's remaining effects then run too"
+    remedy = to_resolve(rejected, "not-performed", purpose)
+    return replace(remedy, arguments=remedy.arguments | {"resend": True}, reason="fixed")
 
 
 def to_delete(name: str) -> Remedy:
     """Offer to preview the deletion of a cursor whose consumer isn't running."""
-    return Remedy("move_cursor", "To preview deleting its cursor", {"name": name, "to": None, "dry_run": True})
+    return Remedy(
+        "move_cursor", "To preview deleting the cursor of {subject}", {"name": name, "to": None, "dry_run": True}
+    )
 
 
 def _is_accepted(check: Callable[[], object]) -> bool:

@@ -72,11 +72,7 @@ def _problem(facts: CursorFacts, state: RowState, rows: list[LeftRow], *, is_cut
         stream=rows[0].id,
         rows=tuple(_table_row(row) for row in listed),
         advice="\n".join([*omitted(len(rows) - len(listed)), advice]),
-        remedies=tuple(
-            replace(remedy, purpose=f"Row {row.id!r}: {remedy.purpose}")
-            for row in listed
-            for remedy in _offers(facts, row)
-        ),
+        remedies=tuple(remedy for row in listed for remedy in _offers(facts, row)),
     )
 
 
@@ -88,9 +84,10 @@ def _table_row(row: LeftRow) -> dict[str, object]:
 def _offers(facts: CursorFacts, row: LeftRow) -> Iterator[Remedy]:
     """Yield the commands for a row's remedy. Most remedies have none, because they are changes to the list itself."""
     if row.state == "parked":
-        purpose = "If it was done by hand, drop all of its remaining effects, even those of later edits"
-        yield Remedy("dismiss_stream", purpose, {"name": facts.name, "stream": row.id}, "done by hand")
-        purpose = "If it wasn't done by hand, let the next run send what is left of it"
+        purpose = "If {subject} was done by hand, dismiss it along with any later edits"
+        stream = {"name": facts.name, "stream": row.id}
+        yield Remedy("dismiss_stream", purpose, stream, "done by hand", position=row.position)
+        purpose = "If {subject} wasn't done by hand, let the next run retry it"
         yield from remedies.to_revive(facts, facts.name, row.position, purpose)
         return
     state = None if row.key is None else ledger.read_effect(facts.store, encode_key(row.key))

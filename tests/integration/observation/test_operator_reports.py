@@ -118,7 +118,7 @@ def test_failure_in_doubt_is_a_warning_until_its_printed_command_has_run(
     assert " 1 failed effect may have happened." in status.stdout.splitlines()[0]
     assert run_json("status", location)[0]["failed_in_doubt"] == ["charge"]
 
-    _, _, advice = status.stdout.partition("If it happened" if has_happened else "If it didn't happen")
+    _, _, advice = status.stdout.partition(" in orders happened" if has_happened else "If it didn't happen")
     name, _, *arguments = printed_command(advice, "(resolve|dismiss)")
     assert run(name, location, *arguments).exit_code == 0
     assert "may have happened" not in run("status", location).stdout.splitlines()[0]

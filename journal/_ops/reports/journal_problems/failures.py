@@ -49,10 +49,12 @@ def _resend_unwanted(name: str, groups: list[str], through: int) -> Iterator[Rem
     if not groups:
         yield Remedy("effects", f"To find the effects of {name!r}")
     for group in groups:
-        purpose = f"To list the unwanted effects of {name!r}, and then resend them"
+        subject = f"the unwanted {name!r} effects in group {group}"
         selection = {"group": group, "through": through, "failed": True}
-        yield Remedy("resolve_group", purpose, selection | {"dry_run": True})
-        yield Remedy("resolve_group", purpose, selection | {"resend": True}, "fixed", "not-performed")
+        yield Remedy("resolve_group", "To list {subject}", selection | {"dry_run": True}, subject=subject)
+        yield Remedy(
+            "resolve_group", "To resend {subject}", selection | {"resend": True}, "fixed", "not-performed", subject
+        )
 
 
 def _describe_permanent(survey: Survey) -> Iterator[Problem]:
@@ -78,10 +80,10 @@ def _describe_permanent(survey: Survey) -> Iterator[Problem]:
     for name, states in sorted(by_consumer.items()):
         effects = [details.effect_detail(survey.store, state, survey.indexes) for state in states[:limit]]
         advice = [ADVICE[each] for each in sorted(set(map(state_of, effects)))]
-        purpose = "To see an effect's history, and how to resend it"
+        purpose = "To see the history of {subject}, and how to resend it"
         remedies = [Remedy("describe_effect", purpose, {"key": effect.record.key}) for effect in effects]
         if name in survey.scripts:  # The alarm lasts until each failure is corrected, resent or dismissed.
-            purpose = "If an effect shouldn't be tried again, dismiss its event"
+            purpose = "If {subject} shouldn't be tried again, dismiss it"
             events = ({"name": name, "position": state.record.event_position} for state in states[:limit])
             remedies += (Remedy("dismiss_event", purpose, event, "not needed") for event in events)
         yield Problem(
@@ -119,15 +121,15 @@ def _describe_in_doubt(survey: Survey, state: ledger.State) -> Problem:
     advice = [IN_DOUBT_ADVICE]
     if logged_effects.has_lost_success(survey.store, failure.key):
         advice.append(_LOST_SUCCESS)
-    remedies = [to_resolve(state, "accepted", "If it happened")]
+    remedies = [to_resolve(state, "accepted", "If {subject} happened")]
     if any(cursor.name == consumer and is_in_outage(cursor) for cursor in survey.facts.cursors):
         advice.append("If it didn't happen, leave it until the consumer's outage has ended.")
     elif consumer:
-        purpose = "If it didn't happen, or you have undone it, dismiss its event"
+        purpose = "If it didn't happen, or you have undone it, dismiss {subject}"
         event = {"name": consumer, "position": state.record.event_position}
         remedies.append(Remedy("dismiss_event", purpose, event, "obsolete"))
     elif not checks.has_known_success(survey.store, state.record):
-        purpose = "If it didn't happen, record that. The next call with its key will then run it again"
+        purpose = "If it didn't happen, record that for {subject}. The next call with its key will then run it again"
         remedies.append(to_resolve(state, "not-performed", purpose))
     return Problem(
         "failed-in-doubt",

@@ -86,7 +86,7 @@ def _describe_holds(survey: Survey) -> Problem:
         survey.facts.held_streams,
         rows=tuple(map(holds.row_of, lacking.losses)),
         advice="\n".join(_advise_on_holds(survey, lacking)),
-        remedies=tuple(remedies),
+        remedies=tuple({repr(remedy): remedy for remedy in remedies}.values()),  # Several losses can need one action.
     )
 
 
@@ -116,7 +116,7 @@ def _advise_on_holds(survey: Survey, lacking: LackingList) -> Iterator[str]:
 
 def _release(loss: Loss) -> Remedy:
     names = {"consumers" if loss["subject"] == "consumer" else "streams": [loss["name"]]}
-    return Remedy("release", "Release each of these by name, once you have dealt with it", names, "checked")
+    return Remedy("release", "Once you have dealt with what it has lost, release {subject}", names, "checked")
 
 
 def _repeat(survey: Survey, loss: Loss) -> Iterator[Remedy]:
@@ -139,7 +139,9 @@ def _repeat(survey: Survey, loss: Loss) -> Iterator[Remedy]:
 
 
 def _again(action: str, **arguments: object) -> Remedy:
-    return Remedy(action, "To repeat the lost decisions, in this order", arguments, "lost in the restore")
+    purpose = f"To {action.partition('_')[0]} {{subject}} again, after any lost decisions that are listed above"
+    timer = f"timer {arguments['op_id']!r} of stream {arguments['stream']!r}" if action == "cancel_timer" else ""
+    return Remedy(action, purpose, arguments, "lost in the restore", subject=timer)
 
 
 def _has_records(survey: Survey, key: bytes) -> bool:
@@ -158,7 +160,7 @@ def _set_aside_again(survey: Survey, loss: Loss) -> Iterator[Remedy]:
     is_dismissed = position in index.passed and position not in index.parked
 
     # `journal dismiss --force` could do both steps. But an event's lost parking can be listed after its lost dismissal,
-    # and would then undo it. Offering both steps here puts them in order, because a command is only printed once.
+    # and would then undo it. Offering both steps here puts them in order, because each is only listed once.
     if not is_passed:
         yield _again("park_event", name=name, position=position, force=True)
     if loss["kind"] == "dismiss" and not is_dismissed:

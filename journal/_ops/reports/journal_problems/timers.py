@@ -14,7 +14,7 @@ from journal.values.problems import Problem, Remedy
 
 _LATE_SECONDS_MAX: Final = 300
 """A timer that is this late needs an operator. A restart of the service takes less."""
-_RELEASE: Final = Remedy("release_timers", "If the clock is right", {}, "the clock is right")
+_RELEASE: Final = Remedy("release_timers", "If the clock is right, let the held timers fire", {}, "the clock is right")
 
 _FAILURES: Final = {
     "failing": (
@@ -82,7 +82,9 @@ def collect(survey: Survey) -> Iterator[Problem]:
 def cancellation(timer: Timer) -> Remedy:
     """Return the remedy that cancels a timer. It has the timer's ID, which spares a newer one with the same name."""
     names = {"stream": timer.stream, "op_id": "" if timer.state == "unreadable" else timer.op_id}
-    return Remedy("cancel_timer", "To cancel a timer, so that its event is never appended", names, "no longer needed")
+    subject = f"{f'timer {timer.name!r}' if names['op_id'] else 'the timers'} of stream {timer.stream!r}"
+    purpose = f"To cancel {subject}, so that no event is appended"
+    return Remedy("cancel_timer", purpose, names, "no longer needed", subject=subject)
 
 
 def _describe_late(facts: Status, earliest: Timer) -> Problem:
