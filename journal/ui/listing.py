@@ -6,21 +6,36 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable
 from typing import Final
 
+from starlette.exceptions import HTTPException
+
 from journal._base.storage import Store
 from journal._ops.reports import overview
-from journal._ops.reports.depth import THOROUGH
-from journal.admin import Admin, CursorStatus, Problem, Status
+from journal._ops.reports.depth import COMPLETE, THOROUGH
+from journal.admin import Admin, CursorStatus, Problem, Remedy, Status
+from journal.ui.fields import Fields, required
+from journal.ui.remedies import fingerprint
 
+STALE: Final = "This page is out of date, so nothing was changed. Reload it and check again."
 _ALIKE_MAX: Final = 5
 
 
-def read_status(admin: Admin, store: Store | None = None) -> Status:
-    """Return the status that `journal status` shows, which describes more things than `Admin.status` does.
+def read_status(admin: Admin, query: Fields, store: Store | None = None) -> Status:
+    """Return the status that `journal status` shows, or with `full` in the query, that of `journal status --full`.
 
     Pass a `store` from `for_report` to share its reads with the rest of a page.
     """
     ctx = admin._ctx  # noqa: SLF001 - no public call takes a depth
-    return overview.status(store or ctx.store, ctx.now(), ctx.action_indexes, depth=THOROUGH)
+    return overview.status(store or ctx.store, ctx.now(), ctx.action_indexes, COMPLETE if "full" in query else THOROUGH)
+
+
+def find_remedy(admin: Admin, query: Fields, status: Status) -> tuple[Problem, Remedy]:
+    """Return the remedy whose fingerprint is in the query, if the list that has shown it still offers it."""
+    wanted = required(query, "remedy")
+    for problem in of_cursors(admin.consumers(stream=query["stream"])) if "stream" in query else status.problems:
+        for remedy in problem.remedies:
+            if fingerprint(status, problem, remedy) == wanted:
+                return problem, remedy
+    raise HTTPException(409, STALE)
 
 
 def varied(problems: Iterable[Problem]) -> list[Problem]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 from msgspec.structs import asdict, replace
@@ -56,3 +57,8 @@ def action_of(row: ActionRow) -> CursorAction:
 def needs_operator(last: CursorAction) -> bool:
     """Return whether an operator has begun to repair a parked event, and nothing will finish the repair."""
     return last.action == "failed" or (last.action == "park" and is_resolution(last))
+
+
+def unfinished_repairs(parked: Iterable[CursorAction], *, dismiss: bool) -> list[CursorAction]:
+    """Return the events that retrying or dismissing all covers. A dismissal includes the retries that they block."""
+    return [each for each in parked if needs_operator(each) or (dismiss and each.waits_for)]

@@ -7,11 +7,13 @@ const byId = (id) => document.getElementById(id);
 const parse = async (response) => new DOMParser().parseFromString(await response.text(), "text/html");
 const tokenInLink = () => new URLSearchParams(location.hash.slice(1)).get("token");
 const isPaused = () => sessionStorage.getItem("journal-paused") === "true";
+const problemsOf = (page) =>
+  JSON.stringify([...page.querySelectorAll(".problem, .remedy")].map((each) => [each.className, { ...each.dataset }]));
 
 function update(region, fresh) {
   const focused = region.contains(document.activeElement) ? document.activeElement : null;
-  // A remedy records no outcome, and names its event. It only has to stay while the operator is typing its reason.
-  const kept = fresh.hidden ? "form[data-edited]" : "form[data-edited], form:not(.remedy), .remedy input:focus";
+  // A remedy's own form only opens another page.
+  const kept = fresh.hidden ? "form[data-edited]" : "form[data-edited], form:not(.remedy)";
   if (region.querySelector(kept)) {
     // Don't refresh a form, even an empty one. The operator may have checked with the provider just before a
     // consumer made a new attempt. With the new position, the form would record that outcome for the wrong attempt.
@@ -35,7 +37,11 @@ async function refresh() {
       if (!response.ok) throw new Error(response.statusText);
       pause = Math.max(pause, PAUSE_PER_LOAD_TIME * (performance.now() - start));
       const fresh = await parse(response);
-      for (const region of document.querySelectorAll("[data-live]")) update(region, fresh.getElementById(region.id));
+      // Any update could move another remedy to the place where the operator is about to click or press Enter.
+      const isHeld = document.querySelector(".remedy:hover, .remedy:focus-within") !== null;
+      byId("held").hidden = !isHeld || problemsOf(document) === problemsOf(fresh);
+      const regions = isHeld ? [] : document.querySelectorAll("[data-live]");
+      for (const region of regions) update(region, fresh.getElementById(region.id));
       byId("offline").hidden = true;
     } catch {
       byId("offline").hidden = false;

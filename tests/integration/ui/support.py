@@ -109,19 +109,20 @@ def remedy(page: Page | Locator, action: str, has_text: str = "") -> Locator:
 
 
 def apply(page: Page, action: str, confirmation: str, has_text: str = "") -> None:
-    """Submit the first form of a remedy that only needs a reason."""
-    form = remedy(page, action, has_text).first
-    form.get_by_label("Reason").fill("ticket 47")
+    """Choose and confirm the first remedy with an action that only needs a reason."""
+    remedy(page, action, has_text).first.get_by_role("button").click()
+    page.get_by_label("Reason").fill("ticket 47")
     with page.expect_navigation():
-        form.get_by_role("button").click()
+        page.locator("#actions").get_by_role("button").click()
     expect(page.get_by_role("status")).to_contain_text(confirmation)
+    page.mouse.move(0, 0)  # Live updates would wait if it happened to point at a remedy.
 
 
 def remedy_request(client: httpx.Client, path: str, command: str) -> dict[str, Any]:
-    """Return the arguments of `client.post` for the first form on a page whose command matches a pattern."""
+    """Return the arguments of `client.post` that confirm the first remedy on a page whose command matches a pattern."""
     response = client.get(path)
-    forms = r'data-command="([^"]*)" method="post" action="([^"]*)".*?name="remedy" value="(\w+)"'
-    for shown, target, fingerprint in re.findall(forms, response.text, re.DOTALL):
+    forms = r'data-command="([^"]*)" method="get" action="([^"]*/remedy)".*?name="kept" value="([^"]*)"'
+    for shown, target, query in re.findall(forms, response.text, re.DOTALL):
         if re.search(command, html.unescape(shown)):
-            return {"url": response.url.join(html.unescape(target)), "data": {"remedy": fingerprint, "reason": "x"}}
+            return {"url": response.url.join(html.unescape(f"{target}?{query}")), "data": {"reason": "x"}}
     raise AssertionError(f"{path} has no form for {command}")
