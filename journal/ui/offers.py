@@ -46,18 +46,19 @@ def effect_choices(
     """Yield the outcomes for one effect. `objections` has the errors from a dry run of each."""
     if "accepted" in objections:
         return
-    accepted = consequences["accepted"].text
+    state, accepted = state_of(effect), consequences["accepted"].text
     if effect.is_found_after_failure:
         warning = "Accept only a success. If it is the failed attempt, the effect wrongly counts as done."
         yield Choice("as-found", "Accept the found result", f"{accepted} {warning}")
     elif effect.is_found:
         warning = "If the result belongs to another effect, this one will never run."
         yield Choice("as-found", "Accept the found result", f"{accepted} {warning}")
-    yield Choice("accepted", "It happened", f"Record its result. {accepted}")
+    by_hand = " If you want to do it by hand, record this first." if state == "failed" else ""
+    yield Choice("accepted", "It happened", f"Record its result. {accepted}{by_hand}")
 
     # If both resolutions would send the effect, offer only one. A permanent failure needs the resend, because the
     # saved cursor may be about to pass it.
-    state, plain = state_of(effect), consequences["not-performed"]
+    plain = consequences["not-performed"]
     has_resend = "resend" not in objections and (state in (*UNHANDLED_STATES, "unwanted") or not plain.is_sent)
     if has_resend:
         warning = f" {REPLAY_WARNING}" if state in UNHANDLED_STATES else ""

@@ -20,17 +20,17 @@ _VERBS: Final = {
     "pause": "Pause",
     "resume": "Resume",
     "acknowledge": "Acknowledge",
-    "acknowledge_lost": "Acknowledge",
+    "acknowledge_lost": "Acknowledge the missing effects",
     "release": "Release",
-    "release_timers": "Release",
+    "release_timers": "Release the timers",
     "cancel_timer": "Cancel",
 }
 """The actions that need nothing from the operator but a confirmation and a reason."""
 _OUTCOMES: Final = {
     "accepted": "Record as done:",
-    "not-performed": "Record as not done:",
+    "not-performed": "Allow a resend of",
     "resend": "Resend",
-    "as-found": "Accept the found result:",
+    "as-found": "Accept the found result for",
     "uncertain": "Record as unknown:",
     None: "Resolve",
 }
@@ -51,7 +51,8 @@ def form_for(status: Status, problem: Problem, remedy: Remedy) -> Form | None:
     form = None
     match remedy.action:
         case action if action in _VERBS:
-            form = Form(_VERBS[action], "/remedy", {"remedy": fingerprint(status, problem, remedy)})
+            verb = "Release the complete streams" if action == "release" and not arguments else _VERBS[action]
+            form = Form(verb, "/remedy", {"remedy": fingerprint(status, problem, remedy)})
         case "describe_effect":
             form = Form("Show", "/effect", {"key": to_json(arguments["key"])})
         case "effects":
@@ -60,8 +61,8 @@ def form_for(status: Status, problem: Problem, remedy: Remedy) -> Form | None:
             query = {"group": arguments["group"], "failed": 1 if arguments.get("failed") else None, "choice": choice}
             form = Form("List" if arguments.get("dry_run") else _OUTCOMES[choice], "/effects", query)
         case "resolve" | "resolve_group":  # Without an outcome, a group is resolved one effect at a time.
-            key = to_json(arguments.get("key", problem.key))
-            form = Form(_OUTCOMES[choice], "/effect", {"key": key, "choice": choice})
+            verb = "Resolve the first of" if "group" in arguments and problem.count > 1 else _OUTCOMES[choice]
+            form = Form(verb, "/effect", {"key": to_json(arguments.get("key", problem.key)), "choice": choice})
         case "dismiss_stream" | "resend_stream":
             action = remedy.action.replace("_", "-")
             query = {"name": arguments["name"], "stream": arguments["stream"], "action": action}
@@ -69,7 +70,7 @@ def form_for(status: Status, problem: Problem, remedy: Remedy) -> Form | None:
         case "move_cursor":
             verb, to = ("Delete", "delete") if arguments["to"] is None else ("Move", arguments["to"])
             query = {"name": arguments["name"], "to": to, "force": arguments.get("force")}
-            form = Form(f"{verb} the cursor:", "/cursor", query)
+            form = Form(f"{verb} the cursor of", "/cursor", query)
         case "confirm_restored" if arguments.get("pass_logged"):
             form = Form("Pass the logged successes", "/restore", {})
     return form

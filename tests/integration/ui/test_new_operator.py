@@ -119,13 +119,13 @@ def test_twelve_leftovers_of_a_list_are_cleared_and_each_row_is_paid_once(page: 
                 choose(page, f"Record as done: {effect} for row '{name}'")
                 record_as_done(page)
             else:
-                choose(page, f"Record as not done: {effect} for row '{name}'")
+                choose(page, f"Allow a resend of {effect} for row '{name}'")
                 confirm(page, "Record outcome")
         for name in ("gus", "hal"):
-            choose(page, f"Dismiss row '{name}'", warning="pay")
+            choose(page, f"Dismiss row '{name}'", warning="drops its remaining effects, starting with pay")
             confirm(page, f"Dismiss the waiting events of {name}")
         for name, effect in (("ivy", "pay"), ("jon", "mail")):
-            choose(page, f"Retry row '{name}'", warning=f"Stopped at effect {effect}")
+            choose(page, f"Retry row '{name}'", warning=f"runs its remaining effects, starting with {effect}")
             confirm(page, f"Retry row '{name}'")
         expect(page.get_by_role("heading", level=1)).to_have_text("Overview")
 
@@ -156,7 +156,7 @@ def test_saga_whose_refund_was_declined_is_undone_once_the_refund_is_made_by_han
         page.goto(str(client.base_url))
         expect(page.get_by_role("main")).to_contain_text("Declined: no refund")
 
-        choose(page, "Record as done: the undo of step 'charge' of order/7")
+        choose(page, "Record as done: undo of 'charge' in order/7")
         record_as_done(page)
         provider.books.append("refund")
         expect(page.get_by_role("heading", level=1)).to_have_text("Overview")

@@ -1,5 +1,6 @@
 """The list of problems in Chromium."""
 
+import re
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -98,29 +99,49 @@ def test_declines_that_name_their_orders_are_resent_with_one_form(page: Page, ai
     expect(page.locator("#effects form tbody tr")).to_have_count(4)
 
 
-def test_live_update_follows_the_problems_until_the_operator_types_a_reason(
-    page: Page, airline: Airline, site: str
+@pytest.mark.parametrize("aim", ["hover", "focus"])
+def test_live_update_waits_while_the_operator_aims_at_a_remedy(
+    page: Page, airline: Airline, site: str, aim: str
 ) -> None:
     block(airline, "ann", "bob")
     page.clock.install()
     page.goto(site)
-    airline.j.admin.park_event("trips", airline.positions["ann"], **BY)
+    for name in ("ann", "bob"):
+        airline.j.admin.park_event("trips", airline.positions[name], **BY)
     page.clock.run_for(3_000)
+    button = remedy(page, "dismiss_event").first.get_by_role("button")
 
-    form = remedy(page, "dismiss_event")
-    form.get_by_label("Reason").fill("paid by hand")
+    getattr(button, aim)()
     airline.j.admin.dismiss_event("trips", airline.positions["ann"], **BY)
     page.clock.fast_forward(HOUR * 1_000)
 
-    expect(page.locator("#problems .stale")).to_be_visible()
-    form.get_by_role("button").click()
-    expect(form.locator(".form-error")).to_contain_text("out of date")
+    expect(page.get_by_role("alert")).to_contain_text("The problems have changed")
+    expect(button).to_contain_text("'ann'")
+    button.click()
+    expect(page.locator("#message")).to_contain_text("out of date")
+
+
+@pytest.mark.parametrize("page", [{"java_script_enabled": False}], indirect=True)
+def test_dismissal_asks_first_and_returns_to_its_page_without_a_script(page: Page, airline: Airline, site: str) -> None:
+    block(airline, "ann", "bob")
+    for name in ("ann", "bob"):
+        airline.j.admin.park_event("trips", airline.positions[name], **BY)
+
+    for name, start in {"bob": f"{site}?", "ann": f"{site}stream?name=ann&"}.items():
+        page.goto(start)
+        remedy(page, "dismiss_event", f"'{name}'").get_by_role("button").click()
+        expect(page.locator("#preview")).to_contain_text(re.compile(f"'{name}'.*starting with payments"))
+        assert name in [each.stream for each in airline.status().parked]
+        page.get_by_label("Reason").fill("paid by hand")
+        page.get_by_role("button", name="Dismiss").click()
+        assert page.url.startswith(f"{start}done=dismiss-event")
+        assert name not in [each.stream for each in airline.status().parked]
 
 
 def test_read_only_site_shows_the_commands_of_the_same_remedies(page: Page, airline: Airline, site: str) -> None:
     block(airline, "ann")
     page.goto(site)
-    commands = page.locator("form.remedy code").all_inner_texts()
+    commands = [each.get_attribute("data-command") for each in page.locator("form.remedy").all()]
 
     with mounted(airline.j) as client:
         page.goto(str(client.base_url))

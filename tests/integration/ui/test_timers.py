@@ -20,7 +20,7 @@ def test_commands_on_the_pages_end_the_alarm(page: Page, new_journal_location: C
 
         page.goto(str(client.base_url))
         expect(page.get_by_role("main")).to_contain_text("1 pending, 6 failing, 1 held")
-        commands = page.locator(".remedy code").all_inner_texts()
+        commands = [each.get_attribute("data-command") for each in page.locator(".remedy").all()]
         for name in HOSTILE_NAMES:
             page.goto(str(client.base_url.join("stream").copy_add_param("name", name)))
             expect(page.get_by_role("main")).to_contain_text('"expired": "seat-7"')
