@@ -52,9 +52,10 @@ class Problem(msgspec.Struct, _Response, frozen=True, repr_omit_defaults=True):
     Attributes:
         reason: The kind of problem. That of a consumer has one of the values of `CursorStatus.reason`, or:
 
-            - `outage`: `provider` keeps failing. If that is `None`, the consumer's own circuit breaker is open.
+            - `outage`: `provider` keeps failing, and `count` streams wait for it. It stands for their failures too.
+              If `provider` is `None`, the consumer's own circuit breaker is open.
             - `at-limit`: so many effects are in doubt that no new one begins at `provider`, or else in the consumer.
-            - `slow`: `provider` isn't failing, but has more events than its slots can take.
+            - `slow`: `provider` isn't failing, but has more events than its slots or its rate limit can take.
             - `stopped`: the consumer has work but no process, and hasn't been in that state for five minutes yet.
             - `overdue`: the event has been waiting behind a failure for a week.
             - `parked`, `queued`, `retry-failed`: an operator has parked the event, and may have asked for its retry.
@@ -85,7 +86,7 @@ class Problem(msgspec.Struct, _Response, frozen=True, repr_omit_defaults=True):
         key: The key of the first effect, or `None`.
         group: The `EffectDetail.group` of its effects, if they can be resolved together.
         since: When it began, or else when its first event was appended. It is `None` if neither is known.
-        retry_at: When the next try or poll of that event is due, or `None` if none is planned.
+        retry_at: When the next try or poll of that event is due, or `None` if none is planned for the future.
         attempts: How often the consumer has tried that event, including tries that only called `reconcile`.
         behind: The number of later events that are known to wait behind the events in `count`.
         blocks_others: Whether it also blocks other streams than those of its own events.

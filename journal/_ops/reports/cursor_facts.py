@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import copy
+import sys
 from collections.abc import Iterable
 from functools import cached_property
-from itertools import islice
+from itertools import chain, islice
 from operator import attrgetter
 from typing import Any, Final
 
@@ -19,7 +20,7 @@ from journal._engine.effects import ledger
 from journal._engine.log import cursors, reading, restores, streams
 from journal._engine.log.metadata import stored_at
 from journal._ops.reports.action_lists import read_listing
-from journal._ops.reports.waiting import LISTED_MAX, WaitingRows
+from journal._ops.reports.waiting import COUNTED_MAX, LISTED_MAX, WaitingRows
 from journal.values import Committed
 from journal.values.problems import Problem
 
@@ -64,6 +65,7 @@ class CursorFacts:
         effects: The unsettled effects of all callers. Of very many failed ones, it has only the first.
         failure: The failure in the cursor's own row, which stops all of its streams.
         poll: The wait in that row, if the whole cursor has stopped at an event that isn't ready.
+        alarm_time: The time by which alarms go. It stands still during a pause, which so neither raises nor ends one.
         first: The first event that is unread or waits.
         is_first_known: Whether the search for that event was complete.
         unread: The first event that the consumer has not read.
@@ -81,6 +83,7 @@ class CursorFacts:
         self.listing = read_listing(self.store, name, row.revision, survey.indexes)
         self.parked = cursor_actions.read_parked(self.store, self.listing.parked)
         self.pause = survey.indexes[name].pause
+        self.alarm_time = self.pause.at if self.pause else self.now
         self.waiting = WaitingRows(self.store, name, row, survey.indexes[name], self.parked, is_running=self.is_running)
         self.poll = row.failure if row.failure and row.failure.reason == WAITING else None
         self.failure = None if self.poll else row.failure
@@ -103,6 +106,12 @@ class CursorFacts:
     def after_poll(self) -> Committed | None:
         """The first unread event behind the one at which the whole cursor has stopped to poll."""
         return self._next_event(max(self.poll.position, self.row.last_read))[0] if self.poll else None
+
+    def read_backlog(self) -> tuple[list[Committed], bool]:
+        """Return the first events after the cursor, and whether there are more."""
+        events = chain.from_iterable(reading.Scan(self.store, self.row.stream, self.row.cursor).remaining(sys.maxsize))
+        backlog = list(islice(events, COUNTED_MAX + 1))
+        return backlog[:COUNTED_MAX], len(backlog) > COUNTED_MAX
 
     def with_limit(self, limit: int) -> CursorFacts:
         """Return the same facts, but select another number of events."""
@@ -129,13 +138,17 @@ class CursorFacts:
         """Return the seconds since a time, or 0 if that is 0 or in the future."""
         return max(self.now - at, 0) / 1e9 if at else 0.0
 
+    def has_lasted(self, since: int, nanoseconds: int = STUCK_SECONDS * 10**9) -> bool:
+        """Return whether something has lasted long enough for an alarm. It hasn't begun if `since` is 0."""
+        return 0 < since <= self.alarm_time - nanoseconds
+
     def is_overdue(self, event: Committed) -> bool:
         """Return whether an event has waited for a week. The age of a parked one says nothing about its retry."""
-        return event.position not in self.parked and self.now - stored_at(event) >= WAITING_NANOSECONDS_MAX
+        return event.position not in self.parked and self.has_lasted(stored_at(event), WAITING_NANOSECONDS_MAX)
 
     def has_stood_still_at(self, event: Committed) -> bool:
         """Return whether an event is overdue, and the cursor hasn't moved for a week. It may have reached it late."""
-        return self.is_overdue(event) and self.now - self.row.at >= WAITING_NANOSECONDS_MAX
+        return self.is_overdue(event) and self.has_lasted(self.row.at, WAITING_NANOSECONDS_MAX)
 
     def read_events(self, positions: Iterable[int]) -> list[Committed]:
         """Return those of some events that haven't been erased, in order."""

@@ -4,38 +4,41 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
+from functools import cached_property
 from typing import Final
 
 from msgspec.structs import replace
 
 from journal._base import storage
 from journal._base.codec.keys import encode_key
-from journal._base.codec.text import format_count
-from journal._base.format.records import CircuitRow, FailedRow
+from journal._base.codec.text import format_count, one_line
+from journal._base.format.records import INTENT, CircuitRow, FailedRow
 from journal._base.support.times import to_datetime
 from journal._engine.consumers.progress import deferred
 from journal._engine.consumers.progress.failures import NEEDS_OUTCOME
 from journal._engine.effects import ledger
-from journal._engine.log.cursors import read_row
+from journal._engine.log.cursors import keeps_going, read_row
 from journal._engine.log.metadata import stored_at
 from journal._ops.reports.causes import INTERRUPTED, cause_of
 from journal._ops.reports.cursor_advice import join_paragraphs
-from journal._ops.reports.cursor_facts import STUCK_SECONDS, CursorFacts
+from journal._ops.reports.cursor_facts import CursorFacts
 from journal._ops.reports.failed_events import FailedEvent
 from journal._ops.reports.remedies import RETRIED_REASONS, to_retry
 from journal.errors import StoredKey
+from journal.values import Committed
 from journal.values.admin import CursorStatus, Outage
 from journal.values.problems import Problem, Remedy
 
 _LISTED_MAX: Final = 10
 _FAILURES_MIN: Final = 2
-"""In a partial outage, each success closes the circuit, so the failed tries have to show it. One alone doesn't."""
+"""In a partial outage, each success closes the circuit, so failed requests have to show it. One alone doesn't."""
 
 _WAIT_ADVICE: Final = "Once the provider is back, the consumer will catch up by itself."
 _LONG_OUTAGE_ADVICE: Final = f"The outage has gone on for a while, so someone has to fix the provider. {_WAIT_ADVICE}"
 _SLOW_ADVICE: Final = (
-    "Each provider gets at most as many calls at once as the consumer's concurrency. If the queue for a slow one keeps "
-    "growing, speed up its calls or raise concurrency. If it has a rate limit, a queue is normal after a burst."
+    "Nothing has failed, and other providers' events don't wait. If the provider has a rate limit, a queue is normal "
+    "after a burst. Otherwise it gets at most as many calls at once as the consumer's concurrency, so if the queue "
+    "keeps growing, speed up its calls or raise concurrency."
 )
 _FIX_ADVICE: Final = (
     "Not all of these failures come from a provider, so waiting won't end them. Fix the cause of each error."
@@ -45,8 +48,8 @@ _AVOID_LIMIT_ADVICE: Final = (
     "If that isn't enough, raise concurrency. If the consumer calls several providers, name them with provider=."
 )
 _MAY_BE_EVENTS: Final = (
-    "If the provider works for other events, the cause may lie in these ones. To look at one of them, pass its stream "
-    "to `journal status` as --stream."
+    "If the provider works for other events, the cause may lie in these ones. To look at one of them, select its "
+    "stream."
 )
 
 
@@ -66,11 +69,14 @@ class Outages:
         # The first event that needs a resolution must count, however many other events have failed before it.
         self._rows = waiting.first_failures | waiting.first_failed(facts.needing_resolution)
         self._is_cut = waiting.blocked > len(self._rows)
-        self._rows |= _own_failure(facts, failed)
+        self._own = _own_failure(facts, failed)
+        self._rows |= self._own
         self._by_provider: defaultdict[str | None, dict[int, FailedRow]] = defaultdict(dict)
         for position, row in self._rows.items():
             self._by_provider[row.provider][position] = row
 
+        # A script that has ended holds nothing back. Unless it has left events untried, its failures say it all.
+        self._has_ended = keeps_going(facts.row) and not facts.is_running
         queues = waiting.saved.slow_providers if facts.is_running else ()
         circuits = [each for each in waiting.circuits if self._shows_outage(each)]
         failing = [*circuits, *(queue for queue in queues if self._keeps_failing(queue.provider))]
@@ -87,7 +93,7 @@ class Outages:
         """Yield a problem for each listed outage."""
         for outage in self.listed:
             since = self._waiting_since(outage)
-            is_long = self._facts.pause is None and not outage.is_slow and self._is_long(outage, since)
+            is_long = not outage.is_slow and self._is_long(outage, since)
             summary = describe_outage(outage)
             if is_long and outage.provider is not None and not outage.is_at_limit:
                 summary += ", so someone has to fix it"
@@ -99,14 +105,22 @@ class Outages:
                 is_lower_bound=outage.is_lower_bound,
                 provider=outage.provider,
                 since=None if since is None else to_datetime(since),
-                blocks_others=True,
+                behind=max(len(self._backlog[0]) - outage.groups, 0) if self._stops_cursor(outage.provider) else 0,
+                blocks_others=outage.provider is None or self._stops_cursor(outage.provider),
                 advice=_SLOW_ADVICE if outage.is_slow else self._advise(outage, is_long=is_long),
                 remedies=tuple(self._offer_retry(outage)),
             )
 
+    @cached_property
+    def _backlog(self) -> tuple[list[Committed], bool]:
+        return self._facts.read_backlog()
+
+    def _stops_cursor(self, provider: str | None) -> bool:
+        return any(row.provider == provider for row in self._own.values())
+
     def _is_widespread(self, outage: Outage) -> bool:
         is_held_back = outage.provider is None or outage.provider in self._circuits
-        return not outage.is_slow and (is_held_back or outage.groups > 1)
+        return not outage.is_slow and (is_held_back or outage.failed > 1)
 
     def _waiting_since(self, outage: Outage) -> int | None:
         """Return since when the consumer has been holding back an event because of an outage, if it is."""
@@ -131,7 +145,7 @@ class Outages:
         # event is older than any that is held back, its own `Retry` decides.
         circuit = self._circuits.get(outage.provider)
         is_oldest = circuit is not None and all(circuit.first_waiting < position for position in self._rows)
-        return (outage.is_at_limit or is_oldest) and self._facts.seconds_since(since or 0) >= STUCK_SECONDS
+        return (outage.is_at_limit or is_oldest) and self._facts.has_lasted(since or 0)
 
     def _advise(self, outage: Outage, *, is_long: bool) -> str:
         rows = (row for at, row in self._by_provider[outage.provider].items() if not self._needs_resolution(at))
@@ -163,13 +177,24 @@ class Outages:
 
     def _keeps_failing(self, provider: str) -> bool:
         rows = [row for row in self._by_provider[provider].values() if _is_retried(row)]
-        return sum(row.failure.count for row in rows) >= _FAILURES_MIN and not all(map(self._was_interrupted, rows))
+        return sum(map(self._count_failures, rows)) >= _FAILURES_MIN and not all(map(self._was_interrupted, rows))
+
+    def _count_failures(self, row: FailedRow) -> int:
+        """Return how many of an event's requests are known to have failed. Its tries include the lookups."""
+        failure = row.failure
+        if failure.reason == "unresolved" and failure.error:  # The lookup fails too.
+            return failure.count
+        entry = next((each for each in self._facts.effects if each.key == failure.key), None)
+        if entry is None:
+            return 1
+        may_yet_succeed = failure.reason == "unresolved" or entry.phase is INTENT
+        return entry.attempts - may_yet_succeed
 
     def _shows_outage(self, circuit: CircuitRow) -> bool:
         """Return whether an open circuit holds back events, or its provider has failed. A crash can open it too."""
         rows = self._by_provider[circuit.provider].values()
         may_have_failed = len(rows) < circuit.failed or not all(map(self._was_interrupted, rows))
-        return bool(circuit.waiting) or circuit.is_at_limit or may_have_failed
+        return bool(circuit.waiting) or circuit.is_at_limit or (may_have_failed and not self._has_ended)
 
     def _was_interrupted(self, row: FailedRow) -> bool:
         """Return whether an event only waits because its process ended, which says nothing about the provider."""
@@ -180,9 +205,13 @@ class Outages:
 
     def _partial_outages(self, listed: set[str | None]) -> Iterator[Outage]:
         for provider, rows in self._by_provider.items():
-            if provider is not None and provider not in listed and self._keeps_failing(provider):
-                uncertain = self._count_uncertain(provider)
-                yield Outage(provider, len(rows), len(rows), uncertain, is_lower_bound=self._is_cut)
+            if provider is None or provider in listed or self._has_ended or not self._keeps_failing(provider):
+                continue
+            groups, is_cut = len(rows), self._is_cut
+            if self._stops_cursor(provider):
+                events, is_cut = self._backlog
+                groups = max(len({event.stream for event in events}), groups)
+            yield Outage(provider, groups, len(rows), self._count_uncertain(provider), is_lower_bound=is_cut)
 
     def _own_outage(self) -> Iterator[Outage]:
         waiting = self._facts.waiting
@@ -206,14 +235,40 @@ class Outages:
         return f"{opening} Each blocks its stream until you resolve it."
 
 
+def merge_outages(problems: list[Problem]) -> list[Problem]:
+    """Return a cursor's problems with one for each provider's outage, which replaces the failures that it causes."""
+    merged = {id(problem): problem for problem in problems}
+    for outage in (each for each in problems if each.provider and each.reason in ("outage", "at-limit")):
+        failures = [each for each in problems if each.provider == outage.provider and each.reason in RETRIED_REASONS]
+        failures.sort(key=lambda each: not each.needs_operator)
+        if failures:
+            merged[id(outage)] = _with_failures(outage, [merged.pop(id(each)) for each in failures])
+    return list(merged.values())
+
+
+def _with_failures(outage: Problem, failures: list[Problem]) -> Problem:
+    first, *others = failures
+    errors = (one_line(f"Another error, in {format_count(each.count, 'stream')}: {each.error}") for each in others)
+    return replace(
+        first,
+        reason=outage.reason,
+        summary=outage.summary,
+        needs_operator=outage.needs_operator or first.needs_operator,
+        count=outage.count,
+        is_lower_bound=outage.is_lower_bound,
+        since=outage.since or first.since,
+        behind=outage.behind or sum(each.behind for each in failures),
+        advice=join_paragraphs(*errors, first.advice, outage.advice),
+        remedies=(*first.remedies, *outage.remedies),
+    )
+
+
 def _own_failure(facts: CursorFacts, failed: list[FailedEvent]) -> dict[int, FailedRow]:
     """Return a row for the failure that stops the whole cursor, if it has occurred at a named provider."""
     own = next((each for each in failed if each.row is None), None)
     if own is None or own.problem.position is None or facts.failure is None or not facts.failure.provider:
         return {}
-    # `recover` doesn't save the same failure again, so only the effect knows how often it was tried.
-    count = max(facts.failure.count, own.state.record.attempts if own.state else 0)
-    failure = replace(facts.failure, count=count, is_stuck=own.problem.needs_operator)
+    failure = replace(facts.failure, is_stuck=own.problem.needs_operator)
     return {own.problem.position: FailedRow(failure, provider=failure.provider)}
 
 
@@ -233,10 +288,11 @@ def describe_outage(outage: Outage) -> str:
     if outage.provider is None:
         return "The circuit breaker is open: after many failures in a row, new events are tried one at a time"
     streams = f"{'At least ' if outage.is_lower_bound else ''}{format_count(outage.groups, 'stream')}"
+    subject = f"{streams} {'waits' if outage.groups == 1 else 'wait'} for"
+    if outage.is_slow:  # Nothing that is stored tells a rate limit from slow calls.
+        return f"{subject} a turn at provider {outage.provider!r}"
     cause = "is at its in-doubt limit" if outage.is_at_limit else "keeps failing"
-    if outage.is_slow:
-        cause = "is slow or has a backlog"
-    return f"{streams} {'waits' if outage.groups == 1 else 'wait'} for provider {outage.provider!r}, which {cause}"
+    return f"{subject} provider {outage.provider!r}, which {cause}"
 
 
 def is_in_outage(status: CursorStatus) -> bool:

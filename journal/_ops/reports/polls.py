@@ -9,9 +9,10 @@ from journal._base.codec.text import format_count
 from journal._base.support.times import to_due_datetime
 from journal._engine.consumers.progress.failures import WAITING
 from journal._engine.consumers.repairs import resolutions
+from journal._engine.log.metadata import stored_at
 from journal._ops.reports import remedies
 from journal._ops.reports.cursor_advice import advice_for
-from journal._ops.reports.cursor_facts import STUCK_SECONDS, CursorFacts
+from journal._ops.reports.cursor_facts import CursorFacts
 from journal.values import Committed
 from journal.values.problems import Problem
 
@@ -29,8 +30,11 @@ _ENDLESS_ADVICE: Final = (
 
 def find_polls(facts: CursorFacts) -> Iterator[Problem]:
     """Yield the wait at which the whole cursor has stopped, and one problem for all waits that only block a stream."""
-    if facts.pause is not None:  # Nothing is polled, and later events wait for the pause.
-        return
+    # During a pause, nothing is polled, and later events wait for the pause.
+    return (problem for problem in _find_waits(facts) if problem.needs_operator or facts.pause is None)
+
+
+def _find_waits(facts: CursorFacts) -> Iterator[Problem]:
     waiting = facts.waiting
     stopped_at = facts.stopped_at(facts.poll) if facts.poll else None
     if facts.poll and stopped_at:
@@ -49,7 +53,7 @@ def _problem(
     facts: CursorFacts, event: Committed, poll_at: int, *, count: int, behind: int, blocks_others: bool
 ) -> Problem:
     is_endless = facts.has_stood_still_at(event)
-    is_blocking = blocks_others and _longest_delay_behind(facts, event) >= STUCK_SECONDS
+    is_blocking = blocks_others and any(map(facts.has_lasted, _due_times_behind(facts, event)))
     advice = _ENDLESS_ADVICE if is_endless else advice_for(facts.row.kind, WAITING)
     summary = f"{format_count(count, 'event')} {'is' if count == 1 else 'are'} not ready"
     if is_blocking:
@@ -71,10 +75,9 @@ def _problem(
     )
 
 
-def _longest_delay_behind(facts: CursorFacts, event: Committed) -> float:
-    """Return for how many seconds later events have waited for one at which the whole cursor has stopped."""
+def _due_times_behind(facts: CursorFacts, event: Committed) -> list[int]:
+    """Return since when later events have waited for one at which the whole cursor has stopped."""
     # `recover` may have stopped here before a consumer with several workers starts. The events which that consumer
     # has read have either settled, or only count from the time of their own next try.
-    due_times = facts.waiting.due_times()
-    overdue = [facts.seconds_since(at) for position, at in due_times.items() if position > event.position]
-    return max([facts.age(facts.after_poll), *overdue])
+    due_times = [at for position, at in facts.waiting.due_times().items() if position > event.position]
+    return [*due_times, stored_at(facts.after_poll)] if facts.after_poll else due_times

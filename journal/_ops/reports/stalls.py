@@ -30,8 +30,6 @@ from journal.values.problems import Problem, Remedy
 
 _SILENT_NANOSECONDS: Final = 3_600 * 10**9
 """How long a running consumer may have work and show no activity. An alert on the lag can be stricter."""
-_ABSENT_NANOSECONDS: Final = STUCK_SECONDS * 10**9
-"""How long a consumer may have work and no process. A restart of the service takes less."""
 _OVERDUE_NANOSECONDS: Final = 60 * 10**9
 """How long an effect may outlast its `run_timeout`, which leaves time to record its outcome."""
 _CRASHES_MAX: Final = 5
@@ -58,7 +56,7 @@ def find_stalls(facts: CursorFacts) -> Iterator[Problem]:
     if facts.row.kind:
         yield from _dying_processes(facts, due, due_at)
         yield from _hung_effect(facts)
-    if facts.has_retry_loop and facts.pause is None:  # The program that calls `recover` may run only once a night.
+    if facts.has_retry_loop:  # The program that calls `recover` may run only once a night.
         yield from _silence(facts, due, due_at) if facts.is_running else _missing_process(facts, due, due_at)
     yield from _endless_event(facts)
 
@@ -120,7 +118,7 @@ def _crashing_effect(facts: CursorFacts) -> Iterator[Problem]:
 
 
 def _dying_processes(facts: CursorFacts, due: Committed | None, due_at: int) -> Iterator[Problem]:
-    keeps_dying = facts.row.crashes + _has_died(facts) >= _CRASHES_MAX and facts.seconds_since(due_at) >= STUCK_SECONDS
+    keeps_dying = facts.row.crashes + _has_died(facts) >= _CRASHES_MAX and facts.has_lasted(due_at)
     if keeps_dying and facts.now >= _delay_ends_at(facts):  # During a delay, no owner can save any progress.
         yield _stall(facts, crashes.CRASHING, due)
 
@@ -148,10 +146,10 @@ def _hung_effect(facts: CursorFacts) -> Iterator[Problem]:
 
 def _silence(facts: CursorFacts, due: Committed | None, due_at: int) -> Iterator[Problem]:
     """Yield a problem if a running consumer has had work for an hour, and has shown no activity."""
-    since = facts.now - _SILENT_NANOSECONDS
     active_at = max(due_at, facts.row.at, facts.row.active_at, _delay_ends_at(facts))
+    is_silent = facts.has_lasted(active_at, _SILENT_NANOSECONDS)
     # Each running effect still has time, or is reported as hung.
-    if active_at <= since and not _running_effects(facts) and not _effects_after(facts, since):
+    if is_silent and not _running_effects(facts) and not _recent_effects(facts, _SILENT_NANOSECONDS):
         yield _stall(facts, "hung", due)
 
 
@@ -159,7 +157,9 @@ def _missing_process(facts: CursorFacts, due: Committed | None, due_at: int) -> 
     """Yield a warning if a consumer that isn't running has work, and an alarm once that has lasted for a while."""
     row, waiting = facts.row, facts.waiting
     queued = [last.at for last in facts.parked.values() if last.action == "retry"]
-    if not (facts.first or due or waiting.deferred or queued):
+    # A poll that isn't due is no work yet. Cron's next call of `recover` may well be in time for it.
+    may_wait = waiting.not_ready and not waiting.blocked and not _has_died(facts)
+    if not (due or queued) and (may_wait or not (facts.first or waiting.deferred)):
         return
     # Once a consumer with several workers has deferred a retry, its backoff decides when it's due.
     due_at = min([due_at, *(() if waiting.deferred else queued)])
@@ -167,24 +167,25 @@ def _missing_process(facts: CursorFacts, due: Committed | None, due_at: int) -> 
     if _has_died(facts):  # Nothing is going to end its backoffs and waits, so they don't put off the alarm.
         due = due or facts.first
         due_at = min([due_at, *queued, *map(stored_at, filter(None, [facts.first]))])
-        active_at = 0 if row.failure else row.active_at
+        # After a failure, `active_at` is the end of a backoff. That remains so if an action has cleared the failure.
+        newest = facts.survey.indexes[facts.name].newest
+        active_at = 0 if row.failure or (newest and newest.at >= row.active_at) else row.active_at
 
-    since = facts.now - _ABSENT_NANOSECONDS
     # A call of `recover` may be catching up. If it only keeps retrying one effect, it must not make the alarm flap.
-    is_recent = max(due_at, row.at, active_at) > since or (row.failure is None and _running_effects(facts))
-    if is_recent or any(ledger.is_final(each) for each in _effects_after(facts, since)):
-        advice = advice_for(row.kind, "stopped")
-        yield facts.problem("stopped", _SUMMARIES["unattended"], blocks_others=True, advice=advice)
-    else:
+    is_recent = not facts.has_lasted(max(due_at, row.at, active_at)) or (not row.failure and _running_effects(facts))
+    if not is_recent and not any(map(ledger.is_final, _recent_effects(facts, STUCK_SECONDS * 10**9))):
         # The event is only an example, so someone who asks about one stream doesn't get that of another.
         example = due if due and facts.selection.includes(due.stream) else None
         yield _stall(facts, "unattended", example, remedies=(remedies.to_delete(facts.name),))
+    elif facts.pause is None:
+        advice = advice_for(row.kind, "stopped")
+        yield facts.problem("stopped", _SUMMARIES["unattended"], blocks_others=True, advice=advice)
 
 
 def _endless_event(facts: CursorFacts) -> Iterator[Problem]:
     """Yield the oldest event if it has waited for a week without failing, while other streams carry on."""
     event, waiting = facts.first, facts.waiting
-    if event is None or not waiting.deferred or facts.pause is not None or not facts.is_overdue(event):
+    if event is None or not waiting.deferred or not facts.is_overdue(event):
         return
     if facts.row.failure or event.position in waiting.first_failures | waiting.first_polls:
         return
@@ -227,12 +228,14 @@ def _running_effects(facts: CursorFacts) -> list[records.StoredEffectEvent]:
     return [each for each in intents if each.owner == facts.row.owner]
 
 
-def _effects_after(facts: CursorFacts, since: int) -> list[records.StoredEffectEvent]:
-    """Return a consumer's recent records among its unsettled effects and the log's last page."""
+def _recent_effects(facts: CursorFacts, nanoseconds: int) -> list[records.StoredEffectEvent]:
+    """Return a consumer's recent records among its unsettled effects and the log's last page, but no operator's."""
     # One event can have effects for hours, and the consumer may be between two of them.
     recent = facts.store.read_log(max(facts.store.head() - storage.PAGE_RECORDS, 0), storage.PAGE_RECORDS)
     entries = (each.record for each in recent if isinstance(each.record, records.StoredEffectEvent))
-    return [each for each in chain(facts.effects, entries) if each.consumer == facts.name and each.at > since]
+    own = (each for each in chain(facts.effects, entries) if each.consumer == facts.name)
+    by_worker = (each for each in own if each.via is not records.VIA_RESOLVE and each.phase is not records.CLEARED)
+    return [each for each in by_worker if not facts.has_lasted(each.at, nanoseconds)]
 
 
 def is_hung(entry: records.StoredEffectEvent, now: int) -> bool:

@@ -49,7 +49,7 @@ def run_each_command(output: str, folder: Path) -> list[str]:
         (
             "uncertain_effect",
             "Action required: 1 uncertain effect, 1 stuck consumer.",
-            ["resolve", "park", "dismiss", "resolve"],
+            ["resolve", "park", "dismiss"],
         ),
         ("outage", "Action required: 1 stuck consumer. 'hooks': The consumer has reached its", ["retry", "show"]),
         ("failing_timer", "Action required: 1 failing timer.", ["cancel-timer"]),

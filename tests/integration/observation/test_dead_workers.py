@@ -65,7 +65,7 @@ def web_headline(j: Journal) -> tuple[str, str]:
 
 @pytest.mark.parametrize(
     "minutes, exit_code, tone, text",
-    [(2, 0, "uncertain", "No action required: 1 stopped consumer."), (20, 1, "failed", STUCK)],
+    [(2, 0, "uncertain", "No action required: 1 consumer may be restarting."), (20, 1, "failed", STUCK)],
     ids=["restart", "dead"],
 )
 def test_killed_worker_is_a_warning_and_then_an_alarm(
@@ -99,7 +99,7 @@ def test_worker_that_has_stopped_during_a_backoff_is_not_merely_delayed(location
             wait_until(lambda: j.admin.consumers()[0].error)
             assert web_headline(j) == ("uncertain", "No action required: 1 delayed consumer.")
 
-    assert summary(location) == (0, "No action required: 1 stopped consumer.")
+    assert summary(location) == (0, "No action required: 1 consumer may be restarting.")
 
 
 def test_journal_without_a_cursor_says_so_until_a_worker_has_started(location: Any) -> None:

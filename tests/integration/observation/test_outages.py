@@ -248,7 +248,7 @@ def slow_payments(airline: Airline, **options: Any) -> Iterator[None]:
 
 
 def test_provider_that_is_only_slow_is_named_without_an_alarm(airline: Airline) -> None:
-    sentence = "3 streams wait for provider 'payments', which is slow or has a backlog."
+    sentence = "3 streams wait for a turn at provider 'payments'."
 
     with slow_payments(airline):
         assert prose(airline).startswith(f"No action required. 'trips': {sentence}")

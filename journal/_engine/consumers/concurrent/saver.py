@@ -173,7 +173,8 @@ class Saver:
         waiting = None
         if summary.deferred or summary.failed or summary.not_ready:
             waiting = self._waiting_counts(summary)
-            row = replace(row, active_at=self._ctx.now())  # The cursor may stay where it is for days.
+            now = self._ctx.now()
+            row = replace(row, at=row.at or now, active_at=now)  # The cursor may stay where it is for days.
         row = replace(row, unreadable=self._attempts.last_unreadable())
         return replace(row, read_through=max(scheduler.read_through, row.cursor), waiting=waiting)
 

@@ -89,7 +89,7 @@ def end_of_grace(cause: Stop | Exception | None) -> int | None:
 
 def after_progress(ctx: Context, row: CursorRow, position: int) -> CursorRow:
     """Return a cursor's row after a round that has reached a position."""
-    at = row.at if position == row.cursor else ctx.now()
+    at = row.at if row.at and position == row.cursor else ctx.now()
     return replace(row, cursor=position, at=at, failure=None, crashes=0, is_resting=False, unreadable=0)
 
 

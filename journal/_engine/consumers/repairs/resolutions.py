@@ -68,7 +68,7 @@ def tell_consumer(
     woken = replace(row, revision=next_revision(row, resolution.at))
     # End the stored backoff, so that a resolution during the next round doesn't wake the consumer again.
     if is_in_delay:
-        woken = replace(woken, active_at=resolution.at)
+        woken = replace(woken, active_at=min(row.active_at, resolution.at))
     rows = [(cursor_key(name), packing.encode(woken))]
     # A permanent failure has also kept the event's later effects from running.
     leaves_work = resolution.phase is records.FAILED or ledger.is_permanent(before)

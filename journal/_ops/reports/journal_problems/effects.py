@@ -6,6 +6,8 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from journal._engine.effects import ledger
 from journal._ops.reports import details, labels
 from journal._ops.reports.effect_states import ADVICE, CONTINUED_ADVICE, state_of
@@ -18,6 +20,7 @@ _HUNG_ADVICE: Final = (
     "Restart the process, so that the effect can't send anything more, and give its requests a timeout. "
     "Then check with the provider whether the effect happened."
 )
+_AT_UNCERTAIN_EFFECT: Final = ("uncertain", "proof-rejected", "orphaned")
 _RESENT_ADVICE: Final = "An effect that was sent again needs a new resolution. Your earlier check doesn't cover it."
 _RESOLUTIONS_OF_GROUPS: Final[dict[str | None, tuple[Any, str, str]]] = {
     "proof-rejected": (
@@ -55,6 +58,33 @@ def collect(survey: Survey) -> Iterator[Problem]:
         yield from unlisted("duplicate-effect", count - len(listed), "duplicate effects", needs_operator=True)
 
 
+def without_repeats(problems: list[Problem]) -> list[Problem]:
+    """Move each group of uncertain effects that blocks a consumer into that consumer's problem."""
+    groups = {each.key: each for each in problems if each.reason == "uncertain-effect" and each.key is not None}
+    merged = {id(problem): problem for problem in problems}
+    for problem in problems:
+        group = groups.get(problem.key) if problem.key and problem.reason in _AT_UNCERTAIN_EFFECT else None
+        # Orphans have a cause of their own, which the group's other effects may not share.
+        if group and (problem.reason != "orphaned" or problem.count == group.count) and merged.pop(id(group), None):
+            merged[id(problem)] = _with_group(problem, group)
+    return list(merged.values())
+
+
+def _with_group(problem: Problem, group: Problem) -> Problem:
+    if problem.count == group.count == 1:
+        return replace(problem, group=group.group)
+    return replace(
+        problem,
+        summary=problem.summary if problem.count == group.count else group.summary,
+        count=group.count,
+        is_lower_bound=group.is_lower_bound,
+        group=group.group,
+        rows=group.rows,
+        advice="\n".join(dict.fromkeys([*problem.advice.splitlines(), *group.advice.splitlines()])),
+        remedies=(*group.remedies, *(each for each in problem.remedies if each.action != "resolve")),
+    )
+
+
 def _describe_uncertain(survey: Survey, states: list[ledger.State], *, is_continued: bool) -> Iterator[Problem]:
     """Yield a problem for each group of effects with one cause, and for each effect that needs its own resolution."""
     reason = "continued-effect" if is_continued else "uncertain-effect"
@@ -68,8 +98,10 @@ def _describe_uncertain(survey: Survey, states: list[ledger.State], *, is_contin
     for effect in details.effect_details(survey.store, grouped.values(), survey.indexes):
         groups[effect.record.key if _needs_own_resolution(effect) else (None, effect.group)].append(effect)
 
+    blocking = {problem.key for cursor in survey.facts.cursors for problem in cursor.problems}
     for effects in groups.values():
-        first, listed = effects[0], effects[: survey.depth.listed]
+        first = next((each for each in effects if each.record.key in blocking), effects[0])
+        listed = effects[: survey.depth.listed]
         is_alone = _needs_own_resolution(first)
         advice = [CONTINUED_ADVICE] if is_continued else [ADVICE[each] for each in sorted(set(map(state_of, effects)))]
         if first.was_resent:
