@@ -16,11 +16,14 @@ REMEDIES: Final[dict[RowState, str]] = {
     "missing": "Give the row again if you want it, and otherwise remove it",
     "rejected": "Correct the row",
     "changed": "Change the row back, because it was already sent",
-    "uncertain": "Check the provider's records, and then run `journal resolve`",
+    "uncertain": "Check the provider's records, and then record the outcome",
     "parked": "If it was done by hand, dismiss it, and otherwise retry it",
     "stuck": "Fix the cause",
 }
 """What to do about each state. The report, `journal status` and the pages all show these words."""
+IN_DOUBT_WARNING: Final = "It may already have been sent or paid, so check with the provider before you do it by hand"
+"""Goes with a missing row, whose state would otherwise suggest that nothing has happened."""
+_COMMANDS: Final = {"uncertain": " with `journal resolve`", "parked": " (`journal status` shows the commands)"}
 _TRY_AGAIN_LATER: Final = 75
 """The exit status `EX_TEMPFAIL`, which `os` doesn't define on every platform."""
 
@@ -52,11 +55,12 @@ class LeftRow(msgspec.Struct, frozen=True):
             - `changed`: an effect was already sent with another `request`. Change the row back.
             - `uncertain`: an effect may or may not have happened. Find out, and resolve it.
             - `parked`: an operator has set it aside. Dismiss it if it was done by hand, and otherwise retry it.
-            - `stuck`: fix the cause in `error`.
+            - `stuck`: fix the cause in `error`, which can also be a pause or an unfinished restore.
         key: The key of the effect that holds it up, if any.
         error: The last error, such as the provider's reason for a rejection. Secrets are masked as in the log.
         position: The position of the version that an operator would act on.
         needs_operator: Whether a person has to act, because no later run is expected to finish it.
+        may_have_happened: Whether the row has an unfinished effect that may have happened.
     """
 
     id: str
@@ -65,12 +69,13 @@ class LeftRow(msgspec.Struct, frozen=True):
     error: str | None
     position: int
     needs_operator: bool
+    may_have_happened: bool = False
 
     def __str__(self) -> str:
         details = ": ".join(" ".join(str(each).split()) for each in (self.key, self.error) if each)
-        remedy = REMEDIES[self.state]
-        if self.state == "parked":
-            remedy += " (`journal status` shows the commands)"
+        remedy = REMEDIES[self.state] + _COMMANDS.get(self.state, "")
+        if self.state == "missing" and self.may_have_happened:
+            remedy += f". {IN_DOUBT_WARNING}"
         name = self.id if self.id.isprintable() else repr(self.id)
         return f"{self.state}: {name}. {remedy}. {details}".strip()
 

@@ -24,6 +24,10 @@ from journal.values.admin import EffectDetail
 CORRECTION_WARNING: Final = "If a later effect has the old result in its key, that effect can run again."
 LATER_EVENTS_WARNING: Final = "Check that no later event of its stream, such as a cancellation, has made it obsolete."
 _SHARED_KEY: Final = "another event or a direct call uses its key"
+_OUTDATED_ROW: Final = (
+    "It will not be sent with this data, because its row has been edited or removed since. "
+    "The next run only sends what the row's latest version asks for."
+)
 _CONDITION_NOTICE: Final = "If its give_up_if is still true then, it gives up again instead."
 _DUPLICATE_WARNING: Final = "If it did happen, or its request is still on its way, it will happen twice."
 _LOGGED_WARNING: Final = "The old logs show that it SUCCEEDED. Unless that was undone, it will happen twice."
@@ -64,6 +68,10 @@ class Forecast:
             is_sent, when = False, "until the application makes a new call with its key"
         elif event.state == "gone":
             return Consequence(f"It will not be sent unless {_SHARED_KEY}. {GONE_ADVICE}")
+        elif event.is_row and event.later_events:
+            return Consequence(f"{_OUTDATED_ROW} {self._warning(effect)}")
+        elif event.is_orphan:
+            is_sent, when = False, "unless your code returns its key again, but a new key that replaces it can be"
         else:
             is_sent, when = self._for_consumer(event, effect.stream, resend=resend)
         text = f"It {'will' if is_sent else 'will not'} be sent {when}."

@@ -44,17 +44,16 @@ def list_parked(facts: CursorFacts) -> tuple[CursorAction, ...]:
     return tuple(listed.values())
 
 
-def find_parked(facts: CursorFacts, parked: tuple[CursorAction, ...], *, is_in_outage: bool) -> Iterator[Problem]:
+def find_parked(facts: CursorFacts, parked: tuple[CursorAction, ...]) -> Iterator[Problem]:
     """Yield a problem for each selected one of the `parked` events. Only the first ones get their remedies."""
     long_ago = to_datetime(facts.now - WAITING_NANOSECONDS_MAX)
     behind = Counter(last.waits_for for last in parked)
-    may_dismiss = facts.selection.stream is not None or not is_in_outage
     selected = [last for last in parked if facts.selection.includes(last.stream)]
     selected.sort(key=lambda last: not needs_operator(last) and last.at > long_ago)
     for number, last in enumerate(selected):
-        offers = remedies.for_parked(facts, last, may_dismiss=may_dismiss, blocks_retries=last.position in behind)
+        offers = remedies.for_parked(facts, last, blocks_retries=last.position in behind)
         if number == 0 and facts.selection.stream is None:
-            offers = chain(offers, _for_all(facts.name, parked, may_dismiss=may_dismiss))
+            offers = chain(offers, _for_all(facts.name, parked))
         is_left_by_script = keeps_going(facts.row) and last.action != "retry"
         yield facts.problem(
             *_PROBLEMS[last.action],
@@ -75,7 +74,7 @@ def find_parked(facts: CursorFacts, parked: tuple[CursorAction, ...], *, is_in_o
         )
 
 
-def _for_all(name: str, parked: tuple[CursorAction, ...], *, may_dismiss: bool) -> Iterator[Remedy]:
+def _for_all(name: str, parked: tuple[CursorAction, ...]) -> Iterator[Remedy]:
     """Offer to finish all the repairs that wait for an operator at once, if there are several."""
     covered = [last for last in parked if needs_operator(last) or last.waits_for]
     if len(covered) > 1 and any(map(needs_operator, parked)):
@@ -85,6 +84,5 @@ def _for_all(name: str, parked: tuple[CursorAction, ...], *, may_dismiss: bool) 
         stops = f". They have stopped at {truncate(', '.join(kinds), _KINDS_CHARS_MAX)}" if kinds else ""
         purpose = f"To retry {events}, which runs their remaining effects{stops}"
         yield Remedy("retry_all", purpose, {"name": name}, "fixed", subject=subject)
-        if may_dismiss:
-            purpose = f"To dismiss {events}, which drops their remaining effects, including any undo{stops}"
-            yield Remedy("dismiss_all", purpose, {"name": name}, "no longer needed", subject=subject)
+        purpose = f"To dismiss {events}, which drops their remaining effects, including any undo{stops}"
+        yield Remedy("dismiss_all", purpose, {"name": name}, "no longer needed", subject=subject)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 from collections import defaultdict
 from collections.abc import Container, Iterable, Iterator
-from functools import partial
 from itertools import islice
 from operator import attrgetter
 from typing import Final, Literal, NamedTuple
@@ -20,6 +19,7 @@ from journal._engine.consumers.repairs import cursor_actions, resolutions
 from journal._engine.effects import ledger
 from journal._engine.log.cursors import ROWS_KIND
 from journal._engine.log.streams import read_stream
+from journal._ops import checks
 from journal.errors import CorruptRecordError, Key
 from journal.values import EffectEvent
 
@@ -41,6 +41,9 @@ IN_DOUBT_ADVICE: Final = (
     "although the retry was declined. This doesn't block other events, but check with the provider what happened."
 )
 
+_EventState = Literal["unread", "queued", "parked", "dismissed", "passed", "gone"]
+_AFTER_ACTION: Final[dict[str, _EventState]] = {"dismiss": "dismissed", "retry": "queued"}
+
 
 class ConsumedEvent(msgspec.Struct, frozen=True):
     """The event for which a consumer has attempted an effect.
@@ -51,13 +54,15 @@ class ConsumedEvent(msgspec.Struct, frozen=True):
             consumer can no longer read it.
         later_events: The number of events that were appended to its stream after it.
         is_row: Whether it is a version of a row, so that the row's state decides what to do about it.
+        is_orphan: Whether the event has stopped because its `intents` no longer returns this effect.
     """
 
     consumer: str
     position: int
-    state: Literal["unread", "queued", "parked", "dismissed", "passed", "gone"]
+    state: _EventState
     later_events: int = 0
     is_row: bool = False
+    is_orphan: bool = False
 
 
 class Failures(NamedTuple):
@@ -147,22 +152,20 @@ def consumed_event(reader: storage.Reader, key: Key, indexes: cursor_actions.Ind
 
 def _consumed_event(reader: storage.Reader, key: Key, indexes: cursor_actions.Indexes) -> ConsumedEvent | None:
     state = ledger.read_effect(reader, encode_key(key))
-    if state is None:
-        return None
-    row = resolutions.cursor_of(reader, state.record)
-    if row is None:
+    if state is None or (row := resolutions.cursor_of(reader, state.record)) is None:
         return None
     name, position = state.record.consumer, state.record.event_position
     event = resolutions.readable_event(reader, row, position)
     if event is None:
         return ConsumedEvent(name, position, "gone")
     later_events = read_stream(reader, event.stream)[1] - event.sequence
-    consumed = partial(ConsumedEvent, name, position, later_events=later_events, is_row=row.kind == ROWS_KIND)
+    failure = checks.read_failure(reader, name, row, position)
+    is_orphan = failure is not None and (failure.reason, failure.key) == ("orphaned", state.record.key)
     if last := cursor_actions.read_last(reader, name, position, indexes):
-        if last.action == "dismiss":
-            return consumed("dismissed")
-        return consumed("queued" if last.action == "retry" else "parked")
-    return consumed("passed" if deferred.has_passed(reader, name, row, position) else "unread")
+        progress = _AFTER_ACTION.get(last.action, "parked")
+    else:
+        progress = "passed" if deferred.has_passed(reader, name, row, position) else "unread"
+    return ConsumedEvent(name, position, progress, later_events, row.kind == ROWS_KIND, is_orphan)
 
 
 def event_position(reader: storage.Reader, key: Key) -> int:

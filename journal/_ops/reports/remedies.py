@@ -136,7 +136,12 @@ def _to_hurry(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:
     elif facts.has_retry_loop and problem.reason == "changed":
         yield from to_retry(facts, position, "Once you have allowed the change, retry {subject}", "allowed")
     elif facts.has_retry_loop and problem.reason in (*_FIXABLE_REASONS, "resolved", "unresolved"):
-        yield from to_retry(facts, position, "To retry {subject} now", "fixed")
+        # One fix usually ends all the failures that have its cause. A parked event can only be retried by its position.
+        if position and problem.count > 1 and position not in facts.parked:
+            offers = to_retry(facts, None, "To retry {subject} now, along with all other failed events", "fixed")
+            yield from (replace(remedy, position=position) for remedy in offers)
+        else:
+            yield from to_retry(facts, position, "To retry {subject} now", "fixed")
 
 
 def to_retry(facts: CursorFacts, position: int | None, purpose: str, reason: str) -> Iterator[Remedy]:
@@ -148,7 +153,7 @@ def to_retry(facts: CursorFacts, position: int | None, purpose: str, reason: str
         if (stop := facts.failure or facts.poll) and (event := facts.stopped_at(stop)):
             stopped_at = event.position
         if facts.waiting.deferred:
-            purpose += f". This covers {format_count(facts.waiting.deferred, 'waiting event')}"
+            purpose += f" ({format_count(facts.waiting.deferred, 'waiting event')} in all)"
     elif last := facts.parked.get(position):
         is_accepted = _is_accepted(partial(checks.check_retry, store, name, row, last))
     else:
@@ -218,9 +223,7 @@ def to_park(facts: CursorFacts, problem: Problem, state: ledger.State | None = N
         yield Remedy("park_event", purpose, arguments, "blocks later events")
 
 
-def for_parked(
-    facts: CursorFacts, listed: CursorAction, *, may_dismiss: bool, blocks_retries: bool
-) -> Iterator[Remedy]:
+def for_parked(facts: CursorFacts, listed: CursorAction, *, blocks_retries: bool) -> Iterator[Remedy]:
     """Yield the remedies for a parked event."""
     last = facts.parked[listed.position or 0]
     event = {"name": facts.name, "position": last.position}
@@ -228,10 +231,11 @@ def for_parked(
     record = ledger.record_of(state)
     in_doubt = record if record and last.action == "failed" and needs_resolution(record) else None
     can_retry = _is_accepted(partial(checks.check_retry, facts.store, facts.name, facts.row, last))
-    # A retry would stop at a rejection again, whichever effect the event was parked for.
     if rejected := checks.read_rejection(facts.store, facts.name, listed.position or 0):
         yield _to_resend(rejected)
-    elif can_retry and not listed.waits_for and not (in_doubt and in_doubt.phase == "uncertain"):
+        # A retry would stop at that rejection again, so it only helps if the event was parked for an unsent effect.
+        can_retry = can_retry and record is not None and record.phase == "failed"
+    if can_retry and not listed.waits_for and not (in_doubt and in_doubt.phase == "uncertain"):
         yield Remedy("retry_consumer", "To retry {subject}", event, "fixed")
         yield from _to_do_by_hand(state, "Then retry the event to run its remaining effects")
     if in_doubt:
@@ -241,7 +245,7 @@ def for_parked(
         )
         effect = {"key": in_doubt.key, "expected_position": in_doubt.position}
         yield Remedy("resolve", purpose, effect, CHECKED, "uncertain")
-    if may_dismiss and _is_accepted(partial(checks.check_dismissal, facts.store, last)):
+    if _is_accepted(partial(checks.check_dismissal, facts.store, last)):
         unblocks = ", which unblocks the retries behind it" if blocks_retries else ""
         yield Remedy("dismiss_event", f"To dismiss {{subject}}{unblocks}", event, "no longer needed")
 

@@ -19,7 +19,7 @@ from journal._ops.reports.cursor_facts import CursorFacts
 from journal._ops.reports.journal_problems.survey import omitted
 from journal._ops.reports.rows import describe_rows
 from journal.values.problems import Problem, Remedy
-from journal.values.rows import REMEDIES, LeftRow, RowState
+from journal.values.rows import IN_DOUBT_WARNING, REMEDIES, LeftRow, RowState
 
 _READ_MAX: Final = 1_000
 """The unsettled versions that a status reads, and the failed ones. A run that has just begun may have a million."""
@@ -78,7 +78,8 @@ def _problem(facts: CursorFacts, state: RowState, rows: list[LeftRow], *, is_cut
 
 def _table_row(row: LeftRow) -> dict[str, object]:
     effect = "-" if row.key is None else format_key(row.key)
-    return {"row": row.id, "effect": effect, "error": truncate(one_line(row.error or "-"), _ERROR_CHARS_MAX)}
+    error = IN_DOUBT_WARNING if row.state == "missing" and row.may_have_happened else row.error
+    return {"row": row.id, "effect": effect, "error": truncate(one_line(error or "-"), _ERROR_CHARS_MAX)}
 
 
 def _offers(facts: CursorFacts, row: LeftRow) -> Iterator[Remedy]:

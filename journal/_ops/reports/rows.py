@@ -10,12 +10,14 @@ from msgspec.structs import replace
 from journal._base.codec.keys import encode_key
 from journal._base.format.packing import digest
 from journal._base.format.records import ACCEPTED, PARK_ACTION, UNCERTAIN, VIA_RESOLVE, ActionRow
-from journal._base.storage import Reader
+from journal._base.primitives import holds
+from journal._base.storage import Reader, read_restored
 from journal._engine.consumers.progress.failures import WITHHELD
 from journal._engine.consumers.repairs import cursor_actions
 from journal._engine.consumers.repairs.cursor_actions import Indexes
 from journal._engine.effects import ledger
 from journal._engine.log import reading, streams
+from journal._ops import checks
 from journal.values.rows import LeftRow, RowState
 from recovery import Leftover
 
@@ -36,7 +38,31 @@ def describe_rows(indexes: Indexes, name: str, left: Iterable[Leftover], reader:
     chosen: dict[str | int, Leftover] = {}
     for item in sorted(left, key=lambda each: (not each.needs_operator, each.position, each.state == "parked")):
         chosen.setdefault(item.stream or item.position, item)  # An erased row has no stream.
-    return [_describe(indexes, name, item, reader) for item in chosen.values()]
+    if not chosen:
+        return []
+    unfinished = (state.record for state in checks.read_unfinished(reader))
+    in_doubt = {each.stream_hash for each in unfinished if each.consumer == name and ledger.may_have_happened(each)}
+    halt = _find_halt(indexes, name, reader)
+    rows = []
+    for item in chosen.values():
+        row = _describe(indexes, name, item, reader)
+        if row.state == "waiting" and (cause := halt or _find_hold(name, item, reader)):
+            row = replace(row, state="stuck", error=cause, needs_operator=True)
+        rows.append(replace(row, may_have_happened=digest(row.id.encode()) in in_doubt))
+    return rows
+
+
+def _find_halt(indexes: Indexes, name: str, reader: Reader) -> str | None:
+    """Return why no run can send anything for a list until an operator acts, if that is so."""
+    if pause := cursor_actions.read_index(reader, name, indexes).pause:
+        return f"the list was paused by {pause.actor}, and has to be resumed: {pause.reason}"
+    restore = read_restored(reader)
+    return "the journal was restored, and that has to be confirmed" if restore and not restore.confirmed_at else None
+
+
+def _find_hold(name: str, item: Leftover, reader: Reader) -> str | None:
+    is_held = item.state == "restored" and holds.is_held(reader, item.stream, name)
+    return "it is held after a restore, and has to be released" if is_held else None
 
 
 def _describe(indexes: Indexes, name: str, item: Leftover, reader: Reader) -> LeftRow:

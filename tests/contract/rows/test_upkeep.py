@@ -65,7 +65,10 @@ def test_restored_list_sends_nothing_until_it_is_confirmed_and_then_looks_up_its
     payouts.run(file_of("a"))
     lose(payouts, file_of("ab"))
 
-    assert list(payouts.left(file_of("abc"), intents=intents)) == ["b", "c"]
+    report = payouts.run(file_of("abc"), intents=intents)
+    assert [(row.id, row.state) for row in report.left] == [("b", "stuck"), ("c", "stuck")]
+    assert report.exit_status == 1
+    assert all("restore" in row.error for row in report.left)
     assert payouts.j.admin.status().needs_operator
     assert len(payouts.paid) == 2
 

@@ -15,7 +15,6 @@ from journal._ops import checks
 from journal._ops.reports import details, labels
 from journal._ops.reports.effect_states import ADVICE, state_of
 from journal._ops.reports.journal_problems.survey import Survey, omitted, unlisted
-from journal._ops.reports.outages import is_in_outage
 from journal._ops.reports.permanent_failures import IN_DOUBT_ADVICE, REPEATED_ADVICE, UNWANTED_ADVICE, find_failures
 from journal._ops.reports.remedies import to_resolve
 from journal._ops.reports.waiting import failures_max
@@ -122,9 +121,7 @@ def _describe_in_doubt(survey: Survey, state: ledger.State) -> Problem:
     if logged_effects.has_lost_success(survey.store, failure.key):
         advice.append(_LOST_SUCCESS)
     remedies = [to_resolve(state, "accepted", "If {subject} happened")]
-    if any(cursor.name == consumer and is_in_outage(cursor) for cursor in survey.facts.cursors):
-        advice.append("If it didn't happen, leave it until the consumer's outage has ended.")
-    elif consumer:
+    if consumer:
         purpose = "If it didn't happen, or you have undone it, dismiss {subject}"
         event = {"name": consumer, "position": state.record.event_position}
         remedies.append(Remedy("dismiss_event", purpose, event, "obsolete"))
