@@ -145,7 +145,7 @@ def test_status_says_that_a_retry_alone_does_not_pass_a_changed_event(live: Jour
         with restored.consumer("wages", intents=intents):
             wait_until(lambda: restored.admin.consumers()[0].reason == "changed")
 
-    assert "A retry only helps once you have allowed the change" in run("status", "copy").stdout
+    assert "Once you have allowed the change, retry" in run("status", "copy").stdout
 
 
 def test_dry_run_offers_no_way_to_allow_a_changed_command(live: Journal) -> None:

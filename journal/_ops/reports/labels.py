@@ -95,6 +95,15 @@ def is_row(event: OperationRecord) -> bool:
     return _ROW_VERSION.fullmatch(event.op_id) is not None
 
 
+def work_label(event: OperationRecord) -> str | None:
+    """Return the name of the row or the saga to which an event belongs, if its whole stream is one piece of work."""
+    if is_row(event):
+        return f"row {event.stream!r}"
+    saga, slash, _ = event.stream.partition("/")
+    is_saga = slash and stored_name(event.payload) in ("saga", f"{saga} started")
+    return f"saga {format_key(event.stream)}" if is_saga else None
+
+
 def kind_label(key: StoredKey) -> str:
     """Return what an effect has in common with those of other events, such as "charge"."""
     return action_label(key, None) if _is_of_saga(key) else format_key(names_in(key)[-1])

@@ -153,7 +153,7 @@ def to_retry(facts: CursorFacts, position: int | None, purpose: str, reason: str
         if (stop := facts.failure or facts.poll) and (event := facts.stopped_at(stop)):
             stopped_at = event.position
         if facts.waiting.deferred:
-            purpose += f" ({format_count(facts.waiting.deferred, 'waiting event')} in all)"
+            purpose += f" ({format_count(facts.waiting.deferred, 'event')} in all)"
     elif last := facts.parked.get(position):
         is_accepted = _is_accepted(partial(checks.check_retry, store, name, row, last))
     else:

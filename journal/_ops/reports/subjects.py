@@ -9,7 +9,8 @@ from __future__ import annotations
 import contextlib
 from collections import Counter
 from collections.abc import Sequence
-from itertools import islice
+from functools import partial
+from itertools import chain, islice
 from operator import attrgetter
 from typing import Final, NamedTuple
 
@@ -20,8 +21,10 @@ from journal._base.codec.text import format_count, format_key
 from journal._base.format.records import OperationRecord, StoredEffectEvent
 from journal._base.format.tables import ACCEPTED_LINKS, UNFINISHED_LINKS
 from journal._base.primitives.rows import read_each
-from journal._base.storage import Reader
-from journal._engine.effects import ledger, links
+from journal._base.storage import Reader, read_together
+from journal._engine.effects import links
+from journal._engine.effects.ledger import State, is_continued, may_have_happened
+from journal._engine.log import reading
 from journal._ops.reports import labels
 from journal.errors import JournalError, StoredKey
 from journal.values.problems import Problem, Remedy
@@ -29,6 +32,8 @@ from journal.values.problems import Problem, Remedy
 _PLACEHOLDER: Final = "{subject}"
 _NAMED_MAX: Final = 5
 """How many of an event's effects a sentence names. An event can have thousands."""
+_RELATED_MAX: Final = 32
+"""How many of its latest events are searched for the effects of a row or a saga. A row can have any number."""
 _DROPS: Final = "drops its remaining effects{undo}"
 _CONSEQUENCES: Final = {
     "retry_consumer": "A retry runs its remaining effects",
@@ -118,25 +123,33 @@ def _read_subject(reader: Reader, target: _Target) -> _Subject:
     progress = ""
     with contextlib.suppress(JournalError):  # A report on a damaged journal must still be shown.
         progress = _read_progress(reader, target, event)
-    if labels.is_row(event):
-        return _Subject(f"row {event.stream!r}", progress, can_have_undo=False)
-    return _Subject(f"event {labels.event_name(event)} in stream {event.stream!r}", progress)
+    name = labels.work_label(event) or f"event {labels.event_name(event)} in stream {event.stream!r}"
+    return _Subject(name, progress, can_have_undo=not labels.is_row(event))
 
 
 def _read_progress(reader: Reader, target: _Target, event: OperationRecord) -> str:
-    """Say at which effect an event has stopped, and which of its effects are done."""
+    """Say at which effect an event has stopped, and what is done. For a row or a saga, that covers its whole stream."""
+    own = related = [target.position]
+    if labels.work_label(event):
+        related = [each.position for each in reading.envelopes(reader, event.stream, 0)][-_RELATED_MAX:]
 
-    def read(table: bytes) -> list[StoredEffectEvent]:
-        states = links.scan_span(reader, table, target.position, target.position)
-        own = (each for each in states if each.record.consumer in (target.consumer, ""))
-        return [each.record for each in sorted(islice(own, _NAMED_MAX + 1), key=attrgetter("position"))]
+    def read(table: bytes, positions: list[int]) -> list[StoredEffectEvent]:
+        spans = read_together(reader, *(partial(_read_some, table, target.consumer, each) for each in positions))
+        return [each.record for each in sorted(chain(*spans), key=attrgetter("position"))]
 
-    # An event doesn't return to an effect that was handled or unwanted, or whose doubt it has continued past.
-    left = [each for each in read(UNFINISHED_LINKS) if not (each.is_finished_failure or ledger.is_continued(each))]
+    if labels.is_row(event):  # A later version takes over the effects that an edit has withdrawn.
+        left = sorted(read(UNFINISHED_LINKS, related), key=attrgetter("is_finished_failure"))
+    else:  # An event doesn't return to an effect that was handled or unwanted, or whose doubt it has continued past.
+        left = [each for each in read(UNFINISHED_LINKS, own) if not (each.is_finished_failure or is_continued(each))]
     text = ", if it has any"
     if left:
-        doubt = " (which may have happened)" if ledger.may_have_happened(left[0]) else ""
+        doubt = " (which may have happened)" if may_have_happened(left[0]) else ""
         text = f", starting with {labels.action_label(decode_key(left[0].key), event)}{doubt}"
-    done = [labels.action_label(decode_key(each.key), event) for each in read(ACCEPTED_LINKS)]
+    done = [labels.action_label(decode_key(each.key), event) for each in read(ACCEPTED_LINKS, related)]
     others = " and others" if len(done) > _NAMED_MAX else ""
     return f"{text}. Recorded as done: {', '.join(done[:_NAMED_MAX]) or 'nothing'}{others}"
+
+
+def _read_some(table: bytes, consumer: str, position: int, reader: Reader) -> list[State]:
+    states = links.scan_span(reader, table, position, position)
+    return list(islice((each for each in states if each.record.consumer in (consumer, "")), _NAMED_MAX + 1))

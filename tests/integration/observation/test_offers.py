@@ -19,8 +19,8 @@ class DeclinedError(Exception):
 class Payouts:
     """Pays and mails each event. `errors` has what an action raises for a stream."""
 
-    def __init__(self, j):
-        self.j, self.errors, self.sent = j, {}, []
+    def __init__(self, j, location):
+        self.j, self.location, self.errors, self.sent = j, location, {}, []
 
     def run(self, *streams, name="payouts"):
         for stream in streams:
@@ -46,7 +46,7 @@ class Payouts:
 @pytest.fixture
 def payouts(tmp_path):
     with journal.open(tmp_path, create=True, grace=0) as j:
-        yield Payouts(j)
+        yield Payouts(j, tmp_path)
 
 
 def test_each_dismissal_names_its_stream_and_the_effect_that_it_drops(payouts):
@@ -166,3 +166,37 @@ def test_resolution_only_advises_against_itself_while_it_can_be_reconsidered(pay
     done = run(*command)
     assert done.exit_code == 0
     assert "don't record anything here" not in done.stderr
+
+
+def test_offers_for_a_saga_name_what_its_earlier_events_have_done(payouts):
+    def call(action):
+        return lambda *_: payouts.send(action, "7")
+
+    steps = [
+        journal.Step("charge", call("charge"), undo=journal.Undo(call("refund"))),
+        journal.Step("ship", call("ship"), undo=None),
+    ]
+    orders = journal.Saga("order", dict, steps, permanent=DeclinedError)
+    payouts.errors = {("ship", "7"): DeclinedError(), ("refund", "7"): DeclinedError()}
+    payouts.j.close()
+    with journal.open(payouts.location, state=[orders.reducer]) as payouts.j:
+        orders.start(payouts.j, "7", {})
+        orders.recover(payouts.j, max_sleep=0)
+        payouts.j.admin.pause("order", **BY)
+
+        (parking,) = payouts.offers("park_event")
+
+    assert parking.subject == "saga order/7"
+    assert parking.purpose.endswith("starting with undo of 'charge'. Recorded as done: step 'charge'")
+
+
+def test_offers_for_an_edited_row_name_the_effect_of_its_parked_version(payouts):
+    payouts.errors = {("pay", "ann"): journal.NotPerformed("down")}
+    run_rows = partial(payouts.j.run_rows, "payouts", intents=partial(pay_row, payouts), max_sleep=0)
+    payouts.j.admin.park_event("payouts", run_rows({"ann": 1}).left[0].position, **BY)
+    run_rows({"ann": 2})
+
+    (dismissal,) = payouts.offers("dismiss_stream")
+
+    assert dismissal.subject == "row 'ann'"
+    assert "drops its remaining effects, starting with pay." in dismissal.purpose

@@ -9,6 +9,7 @@ from typing import Final
 from journal._base.codec.text import format_second, one_line, truncate
 from journal._base.format.records import FAILED
 from journal._base.storage import prefix_end
+from journal._engine.consumers.repairs import cursor_actions
 from journal._engine.effects import ledger
 from journal._engine.effects.after_restore import logged_effects
 from journal._ops import checks
@@ -83,7 +84,9 @@ def _describe_permanent(survey: Survey) -> Iterator[Problem]:
         remedies = [Remedy("describe_effect", purpose, {"key": effect.record.key}) for effect in effects]
         if name in survey.scripts:  # The alarm lasts until each failure is corrected, resent or dismissed.
             purpose = "If {subject} shouldn't be tried again, dismiss it"
-            events = ({"name": name, "position": state.record.event_position} for state in states[:limit])
+            parked = cursor_actions.read_index(survey.store, name, survey.indexes).parked  # They have their own offers.
+            positions = (state.record.event_position for state in states[:limit])
+            events = ({"name": name, "position": position} for position in positions if position not in parked)
             remedies += (Remedy("dismiss_event", purpose, event, "not needed") for event in events)
         yield Problem(
             "permanent-failure",
