@@ -149,7 +149,8 @@ class Outages:
 
     def _advise(self, outage: Outage, *, is_long: bool) -> str:
         rows = (row for at, row in self._by_provider[outage.provider].items() if not self._needs_resolution(at))
-        has_other_causes = not all(map(_is_provider_failure, rows))
+        # An effect that was uncertain may have been resolved since.
+        has_other_causes = not all(_is_retried(row) or row.failure.reason == "uncertain" for row in rows)
         is_retrying = self._facts.is_running and self._facts.pause is None
         is_waiting_enough = is_retrying and not outage.uncertain and not has_other_causes
         may_be_events = outage.provider not in (None, *self._circuits) and self._facts.waiting.blocked
@@ -167,7 +168,8 @@ class Outages:
 
     def _offer_retry(self, outage: Outage) -> Iterator[Remedy]:
         if outage.provider in self.widespread and self._facts.has_retry_loop:
-            purpose = "If the provider is back, and you don't want to wait for the backoffs"
+            provider = "the provider" if outage.provider is None else f"provider {outage.provider!r}"
+            purpose = f"If {provider} is back, and you don't want to wait for the backoffs"
             yield from to_retry(self._facts, None, purpose, "the provider is back")
 
     def _of_circuit(self, circuit: CircuitRow) -> Outage:
@@ -276,11 +278,6 @@ def _is_retried(row: FailedRow) -> bool:
     return row.failure.key is not None and row.failure.reason in RETRIED_REASONS
 
 
-def _is_provider_failure(row: FailedRow) -> bool:
-    """Return whether an event has failed at its provider. One that was uncertain may have been resolved since."""
-    return _is_retried(row) or row.failure.reason == "uncertain"
-
-
 def describe_outage(outage: Outage) -> str:
     """Say what waits and why, without a full stop."""
     if outage.provider is None and outage.is_at_limit:
@@ -295,25 +292,16 @@ def describe_outage(outage: Outage) -> str:
     return f"{subject} provider {outage.provider!r}, which {cause}"
 
 
-def is_in_outage(status: CursorStatus) -> bool:
-    """Return whether a running consumer has an outage, during which no report offers to park or dismiss an event.
-
-    The next stream would take that event's place in the report. An operator who kept following the advice would drop
-    the work of one customer after another, including their undos, although all of it would have run by itself.
-    """
-    return status.is_running and any(not outage.is_slow for outage in status.outages)
-
-
 def outage_of_effect(reader: storage.Reader, cursors: list[CursorStatus], key: StoredKey) -> Outage | None:
     """Return the outage after which a running consumer will retry an effect by itself, if there is one."""
-    troubled = {cursor.name: cursor for cursor in cursors if is_in_outage(cursor) and not cursor.is_paused}
-    state = ledger.read_effect(reader, encode_key(key)) if troubled else None
-    if state is None or state.record.consumer not in troubled or ledger.is_final(state.record):
+    retrying = (cursor for cursor in cursors if cursor.is_running and not cursor.is_paused)
+    outages = {(cursor.name, each.provider): each for cursor in retrying for each in cursor.outages if not each.is_slow}
+    state = ledger.read_effect(reader, encode_key(key)) if outages else None
+    if state is None or ledger.is_final(state.record) or ledger.has_succeeded(state.record):
         return None
     entry = state.record
-    row = read_row(reader, entry.consumer)
+    row = read_row(reader, entry.consumer) if entry.consumer else None
     failed = deferred.read_failure(reader, entry.consumer, row, entry.event_position) if row else None
-    if failed is None or failed.failure.key != entry.key or not _is_retried(failed) or ledger.has_succeeded(entry):
+    if failed is None or failed.failure.key != entry.key or not _is_retried(failed):
         return None
-    outages = troubled[entry.consumer].outages
-    return next((outage for outage in outages if outage.provider == failed.provider and not outage.is_slow), None)
+    return outages.get((entry.consumer, failed.provider))

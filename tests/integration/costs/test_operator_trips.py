@@ -79,7 +79,7 @@ def test_page_of_uncertain_effects_has_no_round_trip_for_each(blocked: journal.J
 def test_full_status_has_no_round_trip_for_each_uncertain_effect(postgres_url: str, counts: Counter[str]) -> None:
     counts.clear()
 
-    assert f"Uncertain effects ({UNCERTAIN})" in run("status", postgres_url, "--full").stdout
+    assert f"{UNCERTAIN} streams are blocked by an uncertain" in run("status", postgres_url, "--full").stdout
     assert counts["trips"] <= 60
 
 

@@ -253,6 +253,7 @@ def test_provider_that_is_only_slow_is_named_without_an_alarm(airline: Airline) 
     with slow_payments(airline):
         assert prose(airline).startswith(f"No action required. 'trips': {sentence}")
         assert "speed up its calls or raise concurrency" in prose(airline)
+        assert "other streams too" not in prose(airline)
         assert commands_in(status(airline)) == []
         assert metric(airline, "journal_provider_waiting_groups") == {"payments": 3}
         with mounted(airline.j) as client:

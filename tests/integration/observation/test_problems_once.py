@@ -156,10 +156,10 @@ def test_uncertain_effects_that_block_a_cursor_are_listed_once(
 
 def test_headline_ends_a_long_error_between_two_words(j: Journal, clock: ManualClock) -> None:
     order(j, "ann")
-    j.recover("payouts", intents=partial(failing, NotPerformed("well-known " * 40)))
+    j.recover("payouts", intents=partial(failing, NotPerformed("overloaded-again " * 40)))
     clock.advance(360)
 
-    assert headline(j.admin.status()).endswith(" well-known…")
+    assert headline(j.admin.status()).endswith(" overloaded-again…")
 
 
 def test_saga_that_cron_runs_is_not_reported_as_stopped_while_it_polls(clock: ManualClock) -> None:

@@ -294,9 +294,10 @@ def test_stuck_consumer_that_retries_by_itself_shows_its_next_attempt(tmp_path: 
             running = client.get("").text
         stopped = client.get("").text
 
-    assert "by itself. Its next try is due by 2030-01-01 12:10:00 UTC." in running
+    assert "tries the effect again by itself." in running
+    assert "Next try" in running
     assert "until you act" not in running
-    assert "next try" not in stopped
+    assert "Next try" not in stopped
 
 
 def test_page_promises_no_repeat_if_the_event_is_gone(tmp_path: Path) -> None:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from journal._engine.effects import ledger
 from journal._ops.reports import details, labels
+from journal._ops.reports.cursor_advice import join_paragraphs
 from journal._ops.reports.effect_states import ADVICE, CONTINUED_ADVICE, state_of
 from journal._ops.reports.journal_problems.survey import Survey, omitted, unlisted
 from journal._ops.reports.remedies import CHECKED, WITH_RESULT, for_attempt, to_retire, to_show
@@ -80,7 +81,7 @@ def _with_group(problem: Problem, group: Problem) -> Problem:
         is_lower_bound=group.is_lower_bound,
         group=group.group,
         rows=group.rows,
-        advice="\n".join(dict.fromkeys([*problem.advice.splitlines(), *group.advice.splitlines()])),
+        advice=join_paragraphs(problem.advice, group.advice),
         remedies=(*group.remedies, *(each for each in problem.remedies if each.action != "resolve")),
     )
 
