@@ -94,7 +94,7 @@ def test_running_every_offered_command_loses_no_undo(airline: Airline, provider:
     assert sorted(airline.done["release"]) == sorted(names)
 
 
-def test_outage_offers_to_park_or_dismiss_only_for_one_stream(airline: Airline) -> None:
+def test_outage_offers_to_pass_a_failed_event_only_for_one_stream(airline: Airline) -> None:
     airline.troubles["payments"] = REFUSING
     airline.book("ann", "bob", "cyd", steps=["payments"])
     with airline.consumer(retry=STUCK_AT_ONCE, concurrency=8), mounted(airline.j, allow_writes=True) as client:
@@ -107,10 +107,10 @@ def test_outage_offers_to_park_or_dismiss_only_for_one_stream(airline: Airline) 
         one_stream, its_page = status(airline, "--stream=ann"), client.get("consumer?name=trips&stream=ann").text
 
     assert "An event is parked" in whole
-    assert {command.split()[1] for command in commands_in(whole)} == {"show", "retry", "resolve"}
+    assert {command.split()[1] for command in commands_in(whole)} == {"show", "retry", "resolve", "dismiss"}
     assert all("cyd" in command for command in commands_in(whole) if "resolve" in command)  # It was parked.
     assert {"park", "dismiss"} <= {command.split()[1] for command in commands_in(one_stream)}
-    for offer in ("park_event", "dismiss_"):
+    for offer in ("park_event", "dismiss_stream"):
         assert (offer in page, offer in its_page) == (False, True)
 
 
