@@ -37,11 +37,12 @@ from journal._base.codec.fields import unread_paths
 from journal._base.codec.names import CLASS_FIELD, CLASS_FIELD_JSON, check_class_names
 from journal._base.format.packing import DIGEST_BYTES
 from journal._base.support.contexts import context_manager
+from journal._base.support.generics import T
 from journal.values import Committed
 
 decode_json: Final = msgspec.json.Decoder().decode
-_create_shared: Final[ContextVar[Callable[..., TypeCodec] | None]] = ContextVar("create_shared", default=None)
-"""Returns a codec from the cache of the enclosing `sharing_codecs` block."""
+_shared: Final[ContextVar[_SharedCaches | None]] = ContextVar("shared", default=None)
+"""The caches of the enclosing `sharing_codecs` block."""
 
 
 _MARSHAL_TYPES: Final = (
@@ -69,9 +70,20 @@ class Codec:
         self._path_encoder = Encoder(functools.partial(encode_with_paths, enc_hook))
         self._create = functools.partial(TypeCodec, enc_hook=enc_hook, dec_hook=dec_hook)
         has_hooks = enc_hook is not None or dec_hook is not None
-        create_shared = None if has_hooks else _create_shared.get()
-        self._cached = functools.lru_cache(codec_types.CACHED_TYPES_MAX)(create_shared or self._create)
+        self._shared = None if has_hooks else _shared.get()
+        create = self._shared.create_codec if self._shared else self._create
+        self._cached = functools.lru_cache(codec_types.CACHED_TYPES_MAX)(create)
         self.json = self._cached(Any, for_events=False)
+
+    def analyze(self, analysis: Callable[[], T], *subjects: object) -> T:
+        """Return `analysis()`. In a `sharing_codecs` block, reuse its result for the very same `subjects`."""
+        if self._shared is None:
+            return analysis()
+        results = self._shared.results_for(*map(id, subjects))
+        if not results:
+            results += analysis(), subjects  # Keeping the subjects alive prevents the reuse of their IDs.
+        result: T = results[0]
+        return result
 
     def of(self, annotation: Any, name: str, *, for_events: bool = False) -> TypeCodec:
         """Return the codec for a type. `None` and `Any` mean plain JSON.
@@ -297,27 +309,38 @@ class TypeCodec:
         return (data, decoded) if is_converted else self._round_trip(decoded, encoder, is_converted=True)
 
 
+class _SharedCaches:
+    """The codecs of a `sharing_codecs` block, and the results of `Codec.analyze`."""
+
+    def __init__(self) -> None:
+        @functools.lru_cache(codec_types.CACHED_TYPES_MAX)
+        def create(annotation: Any, _spelling: str, *, for_events: bool) -> TypeCodec:
+            return TypeCodec(annotation, None, None, for_events=for_events)
+
+        @functools.lru_cache(codec_types.CACHED_TYPES_MAX)
+        def results_for(*_ids: int) -> list[Any]:
+            return []
+
+        self._create = create
+        self.results_for = results_for
+
+    def create_codec(self, annotation: Any, *, for_events: bool) -> TypeCodec:
+        """Return the codec for a type. Annotations can be equal although they differ, as `A | B` and `B | A` do."""
+        return self._create(annotation, repr(annotation), for_events=for_events)
+
+
 @context_manager
 def sharing_codecs() -> Iterator[None]:
-    """Let the journals without hooks that are opened in a `with` block share their analysis of types.
+    """Let the journals without hooks that are opened in a `with` block share their analysis of types and reducers.
 
     A cache for the whole process would keep classes alive, and would miss a change to a class between two tests.
     Sharing a `TypeCodec` is safe, because all that it remembers is derived from its type.
     """
-
-    @functools.lru_cache(codec_types.CACHED_TYPES_MAX)
-    def create(annotation: Any, _spelling: str, *, for_events: bool) -> TypeCodec:
-        return TypeCodec(annotation, None, None, for_events=for_events)
-
-    def create_shared(annotation: Any, *, for_events: bool) -> TypeCodec:
-        # Annotations can be equal although they differ, as `A | B` and `B | A` do.
-        return create(annotation, repr(annotation), for_events=for_events)
-
-    token = _create_shared.set(create_shared)
+    token = _shared.set(_SharedCaches())
     try:
         yield
     finally:
-        _create_shared.reset(token)
+        _shared.reset(token)
 
 
 def _unserializable(value: object, error: Exception) -> str:

@@ -56,7 +56,7 @@ class Schema:
     ) -> None:
         operation = Any if operation is None else operation
         self.type_codec = codec.of(operation, "events", for_events=True)
-        self.names = StoredNames(operation, for_events=True)
+        self.names = codec.analyze(lambda: StoredNames(operation, for_events=True), StoredNames, self.type_codec)
         self.upcasts = upcasts
         self.fingerprint = codec.fingerprint
         self._upcast_keys = self.names.upcast_selector(upcasts)
@@ -76,7 +76,7 @@ class Schema:
         # Avoid `cached_property`, which takes a lock on Python 3.11. If another thread
         # forked while we held that lock, the child would inherit it locked and hang here.
         if self._shapes is None:
-            self._shapes = shapes_of(self.names, self._codec)
+            self._shapes = self._codec.analyze(lambda: shapes_of(self.names, self._codec), shapes_of, self.names)
         return self._shapes
 
     @property

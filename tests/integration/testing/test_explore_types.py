@@ -5,7 +5,8 @@ from typing import Annotated, Any, Literal
 
 import pytest
 
-from journal import AsyncJournal, Intent, Journal
+import journal
+from journal import AsyncJournal, Intent, Journal, Reducer
 from journal._base.codec.payloads import Codec, sharing_codecs
 from journal.testing import AsyncWork, Work, explore
 
@@ -56,3 +57,16 @@ def test_journal_with_hooks_uses_them() -> None:
         assert [event.data for event in j.read()] == [1j]
 
     explore(scenario, surprises=1, events=complex, enc_hook=str, dec_hook=lambda cls, text: cls(text))
+
+
+def test_each_reducer_is_analyzed_once_and_keeps_its_own_digest() -> None:
+    def digest_of(reducer: Reducer) -> bytes:
+        with journal.open(":memory:", state=reducer) as j:
+            return j._handle.hooks.aggregates[0].code
+
+    counting = Reducer(int, lambda count, _: count + 1, int)
+    doubling = Reducer(int, lambda count, _: count * 2, int)
+
+    with sharing_codecs():
+        assert digest_of(counting) is digest_of(counting)
+        assert digest_of(counting) != digest_of(doubling)
