@@ -51,8 +51,10 @@ _PARSE_ERRORS: Final = (
 )
 _FROZEN_MESSAGE: Final = "a frozen application cannot start the verifying process. Run `journal store verify` instead"
 _MAIN: Final = (
-    "import sys; sys.path[:] = sys.argv[2:]; from journal._backends.lmdb.verify_main import main; main(sys.argv[1])"
+    "import gc, sys; sys.path[:] = sys.argv[2:]; from journal._backends.lmdb.verify_main import main; "
+    "main(sys.argv[1]); gc.freeze()"
 )
+"""The subprocess's program. `gc.freeze` spares it the collection of all its modules at exit."""
 
 
 def verify_directory(directory: str) -> Iterator[Finding]:
