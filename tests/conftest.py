@@ -93,6 +93,8 @@ def pytest_configure() -> None:
     gc.set_threshold(GC_THRESHOLD)  # Most objects die with their test, so frequent collections find little.
     # Subprocesses must import this checkout even if another version is installed.
     os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [str(ROOT), os.environ.get("PYTHONPATH")]))
+    # Tests also run pytest on examples, whose configuration doesn't turn off this slow plugin as pyproject.toml does.
+    os.environ["PYTEST_ADDOPTS"] = f"{os.environ.get('PYTEST_ADDOPTS', '')} -pno:langsmith_plugin"
     os.environ.pop("JOURNAL_LOG", None)  # The tests' commands must not write to an operator's log.
     if os.access(TMPFS, os.W_OK) and shutil.disk_usage(TMPFS).free >= TMPFS_FREE_BYTES_MIN:
         os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", TMPFS)

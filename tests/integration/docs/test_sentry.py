@@ -10,11 +10,15 @@ import pytest
 
 from tests.integration.docs.pages import ROOT, write_files
 
-PROGRAM = """
-import json, queue
+# Sentry would import every library that it has an integration for, and the `dev` group has several large ones.
+SETUP = """
+import functools, json, queue
 import journal, sentry_sdk
+sentry_sdk.init = functools.partial(sentry_sdk.init, auto_enabling_integrations=False)
 import tracking
+"""
 
+PROGRAM = """
 events = queue.Queue()
 sentry_sdk.get_client().options["before_send"] = lambda event, hint: events.put(event)
 
@@ -33,7 +37,7 @@ def test_stuck_consumer_reaches_sentry(tmp_path: pathlib.Path, monkeypatch: pyte
     monkeypatch.chdir(tmp_path)
     write_files(ROOT / "docs/operate/monitor.md")
 
-    printed = subprocess.check_output([sys.executable, "-c", PROGRAM], env=os.environ | {"SENTRY_DSN": ""})
+    printed = subprocess.check_output([sys.executable, "-c", SETUP + PROGRAM], env=os.environ | {"SENTRY_DSN": ""})
 
     consumer = json.loads(printed)
     assert consumer["logentry"]["message"].startswith("consumer_stuck")
@@ -44,10 +48,6 @@ def test_stuck_consumer_reaches_sentry(tmp_path: pathlib.Path, monkeypatch: pyte
 
 
 FAILS_ONCE = """
-import json
-import journal, sentry_sdk
-import tracking
-
 events = []
 sentry_sdk.get_client().options["before_send"] = lambda event, hint: events.append(event)
 
@@ -68,7 +68,7 @@ def test_first_failure_reaches_sentry_with_its_stack(tmp_path: pathlib.Path, mon
     monkeypatch.chdir(tmp_path)
     write_files(ROOT / "docs/operate/monitor.md")
 
-    printed = subprocess.check_output([sys.executable, "-c", FAILS_ONCE], env=os.environ | {"SENTRY_DSN": ""})
+    printed = subprocess.check_output([sys.executable, "-c", SETUP + FAILS_ONCE], env=os.environ | {"SENTRY_DSN": ""})
 
     (event,) = json.loads(printed)
     original = event["exception"]["values"][0]
