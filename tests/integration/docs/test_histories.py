@@ -91,8 +91,19 @@ def tickets(monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
         del sys.modules[name]
 
 
-@pytest.mark.timeout(900)  # It needs a minute and a half of a core, which CI shares between several processes.
-def test_ticket_customer_ends_with_either_the_seat_or_the_money(tickets: Any) -> None:
+@pytest.mark.parametrize(
+    "surprises, has_only_ben",
+    [
+        (2, False),
+        # It takes three surprises for a charge that timed out to be found after Ben has got the seat.
+        pytest.param(3, True, marks=pytest.mark.filterwarnings("ignore:no history declined")),
+        pytest.param(3, False, marks=[pytest.mark.slow(nightly=True), pytest.mark.timeout(900)]),
+    ],
+    ids=["two surprises", "three with only Ben", "three surprises"],
+)
+def test_ticket_customer_ends_with_either_the_seat_or_the_money(
+    tickets: Any, surprises: int, has_only_ben: bool
+) -> None:
     domain = import_module("domain")
 
     async def scenario(j: AsyncJournal, work: AsyncWork) -> None:
@@ -104,11 +115,11 @@ def test_ticket_customer_ends_with_either_the_seat_or_the_money(tickets: Any) ->
             await j.execute(domain.hold, "seat-A1", "ben", key="ben/hold")
             bank.gone.add("cus_ann")
 
-        meanwhile = {
+        others = {
             "the card is blocked": bank.start_declining,
             "Ann returns the ticket": partial(j.execute, domain.cancel, "seat-A1", "ann", key="ann/cancel"),
-            "Ben holds the seat": hold_for_ben,
         }
+        meanwhile = ({} if has_only_ben else others) | {"Ben holds the seat": hold_for_ben}
         assert not await work(partial(tickets.intents, j), meanwhile=meanwhile)
 
         events = [event.data async for event in j.read("seat-A1")]
@@ -122,8 +133,7 @@ def test_ticket_customer_ends_with_either_the_seat_or_the_money(tickets: Any) ->
         seat = (await j.load("seat-A1")).state
         assert (seat.status, seat.booking) == (("sold", "ann") if has_seat else ("free", None))
 
-    # It takes three surprises for a charge that timed out to be found after Ben has got the seat.
-    explore(scenario, surprises=3, state=domain.seats)
+    explore(scenario, surprises=surprises, state=domain.seats)
 
 
 def subscribe(j: Journal, work: Work, key: str) -> None:
