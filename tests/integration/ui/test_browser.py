@@ -339,9 +339,9 @@ def test_incident_with_four_causes_is_cleared_one_cause_at_a_time(page: Page, tm
 
         def open_first_effect(cause: str, *, count: int) -> None:
             page.goto(str(client.base_url))
-            remedy(page.locator(".problem", has_text=cause), "resolve_group").get_by_role("button").last.click()
-            expect(page.locator("td.call")).to_have_count(count)
-            page.locator("td.call a").first.click()
+            button = remedy(page.locator(".problem", has_text=cause), "resolve_group").get_by_role("button").last
+            expect(button).to_contain_text(f" {count} ")
+            button.click()
 
         for count in (3, 2, 1):
             open_first_effect("connection refused", count=count)
@@ -481,7 +481,7 @@ def test_page_of_an_outage_names_the_provider_until_it_is_back(page: Page, tmp_p
             expect(heading).to_contain_text("the consumer will catch up by itself")
 
             del airline.troubles["payments"]
-            apply(page, "retry_consumer", "will try again", has_text="trips --reason")
+            apply(page, "retry_consumer", "will try again", has_text="This covers")
 
             airline.wait_for("ann", "bob", "cyd")
             expect(heading).not_to_contain_text("wait for provider")

@@ -99,7 +99,7 @@ def test_invalid_or_stale_request_changes_nothing(orders: Journal) -> None:
             assert client.get(path).status_code == 400, path
         for path in ("consumer?name=x", "pause?name=x", 'effect?key="x"', "x"):
             assert client.get(path).status_code == 404, path
-        assert client.post("remedy", data={"remedy": "not offered", "reason": "x"}).status_code == 409
+        assert client.post("remedy?remedy=unknown", data={"reason": "x"}).status_code == 409
         for change, code in [
             ({"position": "1"}, 409),
             ({"position": ""}, 400),
