@@ -74,6 +74,9 @@ def without_repeats(problems: list[Problem]) -> list[Problem]:
 def _with_group(problem: Problem, group: Problem) -> Problem:
     if problem.count == group.count == 1:
         return replace(problem, group=group.group)
+    remedies = (*group.remedies, *(each for each in problem.remedies if each.action != "resolve"))
+    if problem.count < group.count:  # Someone who only wants to unblock the consumer needn't check the other effects.
+        remedies = (*problem.remedies, *group.remedies)
     return replace(
         problem,
         summary=problem.summary if problem.count == group.count else group.summary,
@@ -82,7 +85,7 @@ def _with_group(problem: Problem, group: Problem) -> Problem:
         group=group.group,
         rows=group.rows,
         advice=join_paragraphs(problem.advice, group.advice),
-        remedies=(*group.remedies, *(each for each in problem.remedies if each.action != "resolve")),
+        remedies=remedies,
     )
 
 
