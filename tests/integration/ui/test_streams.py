@@ -79,7 +79,8 @@ def test_operator_resolves_the_effect_that_blocks_a_consumer_and_its_lag_falls(p
     with mounted(j, allow_writes=True) as client:
         page.goto(str(client.base_url))
         row = page.locator(".row", has_text="receipts")
-        expect(row).to_contain_text(re.compile(r"stuck.*TimeoutError: no answer.*Lag \d", re.DOTALL))
+        expect(row).to_contain_text(re.compile(r"stuck.*Lag \d", re.DOTALL))
+        expect(page.locator("#problems")).to_contain_text("TimeoutError: no answer")
         page.locator("#problems").get_by_role("link", name="order-1", exact=True).click()
         expect(page.locator("#events")).to_contain_text("Consumer receipts is blocked at this event")
         expect(page.locator(".payload")).to_have_text('"bob@example.org"')
