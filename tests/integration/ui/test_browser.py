@@ -30,6 +30,7 @@ from tests.integration.ui.support import (
     mounted,
     order,
     remedy,
+    remedy_request,
 )
 from tests.support.airline import DOWN, Airline, passengers
 from tests.support.browser import serve
@@ -212,6 +213,7 @@ def test_hostile_text_is_inert_and_every_linked_page_fits_a_phone(page: Page, tm
             urls += ["effects", "effects?all=1", "effects?failed=1", "effects?duplicates=1", "consumers"]
             urls.append(f"consumer?name={hostile}&stream={hostile}")
             urls.append(f"repair?name={hostile}&stream={hostile}&action=dismiss-stream")
+            urls.append(str(remedy_request(client, "", "^journal dismiss")["url"]).removeprefix(str(client.base_url)))
             seen = ""
             for url in urls:
                 response = page.goto(f"{client.base_url}{url}")
@@ -228,7 +230,7 @@ def test_hostile_text_is_inert_and_every_linked_page_fits_a_phone(page: Page, tm
                 links = {link.removeprefix(str(client.base_url)).partition("#")[0] for link in links}
                 urls.extend(links - set(urls))
             visited = Counter(url.partition("?")[0] for url in urls)
-            assert (visited["effect"], visited["pause"]) == (6, 1)
+            assert (visited["effect"], visited["pause"]) == (6, 2)  # Two pages link to the pause.
             assert JARGON.findall(seen) == []
             for title in ("Send selected again", "Known duplicate", "An event is parked", "Record outcome"):
                 assert title in seen
