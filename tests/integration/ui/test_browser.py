@@ -341,7 +341,7 @@ def test_incident_with_four_causes_is_cleared_one_cause_at_a_time(page: Page, tm
 
         def open_first_effect(cause: str, *, count: int) -> None:
             page.goto(str(client.base_url))
-            button = remedy(page.locator(".problem", has_text=cause), "resolve_group").get_by_role("button").last
+            button = remedy(page.locator(".problem", has_text=cause), "resolve_group").get_by_role("button").first
             expect(button).to_contain_text(f" {count} ")
             button.click()
 
@@ -483,7 +483,7 @@ def test_page_of_an_outage_names_the_provider_until_it_is_back(page: Page, tmp_p
             expect(heading).to_contain_text("the consumer will catch up by itself")
 
             del airline.troubles["payments"]
-            apply(page, "retry_consumer", "will try again", has_text="This covers")
+            apply(page, "retry_consumer", "will try again", has_text="Retry consumer 'trips'")
 
             airline.wait_for("ann", "bob", "cyd")
             expect(heading).not_to_contain_text("wait for provider")
