@@ -90,12 +90,19 @@ def wait_for(event: threading.Event) -> None:
 
 
 def wait_until(condition: Callable[[], object], *, is_expensive: bool = False) -> Any:
-    """Return the first true result of a condition. Check an expensive one less often, so that it starves no worker."""
+    """Return the first true result of a condition.
+
+    The more CPU time a check takes, the longer is the pause after it, so that the checks starve no worker. Pass
+    `is_expensive` if the work is done elsewhere, such as in a server.
+    """
     deadline = time.monotonic() + TIMEOUT_SECONDS
-    while not (result := condition()):
+    while True:
+        started = time.thread_time()
+        if result := condition():
+            return result
         assert time.monotonic() < deadline, "the condition did not become true"
-        time.sleep(0.1 if is_expensive else 0.002)
-    return result
+        cost = time.thread_time() - started
+        time.sleep(0.1 if is_expensive else min(0.002 + 5 * cost, 0.1))
 
 
 class BlockingStub:
