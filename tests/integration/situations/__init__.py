@@ -2,5 +2,10 @@
 
 `table.py` lists the situations, with the steps that stage each one on a `Service`, and what is then true. The test
 compares the command line, the pages and `j.admin` with that truth, and runs every command and form that they offer.
+`properties.py` has what must hold in all of them.
 To cover a new kind of problem, add a row to the table.
 """
+
+import pytest
+
+pytest.register_assert_rewrite("tests.integration.situations.properties")

@@ -8,14 +8,12 @@ import shlex
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from html.parser import HTMLParser
 from pathlib import Path
 from types import SimpleNamespace
 from unittest import mock
 from urllib.parse import urlencode
-from xml.etree.ElementTree import Element, TreeBuilder
+from xml.etree.ElementTree import Element
 
-from starlette.testclient import TestClient
 from typer.testing import CliRunner, Result
 
 import journal
@@ -23,28 +21,27 @@ from journal._ops.reports.remedy_commands import command_for
 from journal.admin import Problem, Remedy
 from journal.cli.app import app
 from journal.cli.location import location, shell_location
-from journal.ui import create_app
+from tests.integration.situations.browser import OPERATOR, REASON, prose_of, squeeze, target_of, text_of
 from tests.integration.situations.service import NAME, Service
 
-OPERATOR = "olga"
-_REASON = "checked with the provider"
+_COMMAND = re.compile(r"^ +(journal .*)", re.MULTILINE)
+_SECTION = re.compile(r"\n\n(?!row +effect)(?=\S)")
+"""Matches before a heading. A table of rows belongs to the section above it."""
 _QUERIES = ("describe_effect", "outbox", "duplicates")
-_NEXT_FORMS = {
-    "resolve": ".//*[@id='actions']//form",
-    "resolve_group": ".//*[@id='effects']//form",
-    "dismiss_stream": ".//*[@id='actions']//form",
-    "resend_stream": ".//*[@id='actions']//form",
-    "move_cursor": ".//*[@id='actions']//form",
-    "confirm_restored": ".//*[@id='pass-logged']//form",
-}
-"""Where to find the form that completes an action, on the page to which its remedy leads."""
+_NEXT_FORMS = {"/effects": "effects", "/restore": "pass-logged"}
+"""The ID of the form that completes an action, on the pages where that isn't "actions"."""
 
 
 @dataclass(frozen=True)
 class Offer:
-    """A remedy, a command or a form. `take` uses it as it's shown, and fails if it's refused."""
+    """A remedy, a command or a form. `take` uses it as it's shown, and fails if it's refused.
+
+    Attributes:
+        text: What the operator reads about it, apart from the command.
+    """
 
     command: str
+    text: str
     take: Callable[[], object]
 
 
@@ -65,10 +62,6 @@ class Shown:
     headline: str | None = None
 
 
-def _squeeze(text: str) -> str:
-    return " ".join(text.split())
-
-
 def list_problems(service: Service, stream: str | None) -> list[Problem]:
     if stream is None:
         return list(service.j.admin.status().problems)
@@ -83,13 +76,13 @@ def read_admin(service: Service, stream: str | None) -> Shown:
     listed = [
         (each.reason, each.consumer, each.count, f"{each.error} {each.provider!r} {each.stream}") for each in problems
     ]
-    offers = [
-        Offer(_command_for(service, remedy), partial(_apply, service, remedy))
-        for each in problems
-        for remedy in each.remedies
-    ]
+    offers = [admin_offer(service, remedy) for each in problems for remedy in each.remedies]
     purposes = [remedy.purpose for each in problems for remedy in each.remedies]
     return Shown(needs_operator, listed, offers, " ".join([*(each.advice for each in problems), *purposes]))
+
+
+def admin_offer(service: Service, remedy: Remedy) -> Offer:
+    return Offer(_command_for(service, remedy), remedy.purpose, partial(_apply, service, remedy))
 
 
 def _command_for(service: Service, remedy: Remedy) -> str:
@@ -103,9 +96,9 @@ def _apply(service: Service, remedy: Remedy) -> None:
         _paste(service, _command_for(service, remedy))
         return
     if remedy.action not in _QUERIES:
-        arguments |= {"actor": OPERATOR, "reason": remedy.reason or _REASON}
+        arguments |= {"actor": OPERATOR, "reason": remedy.reason or REASON}
     if remedy.action == "resolve":
-        outcomes = {"not-performed": journal.NotPerformed(_REASON), "uncertain": journal.Uncertain()}
+        outcomes = {"not-performed": journal.NotPerformed(REASON), "uncertain": journal.Uncertain()}
         accepted = journal.Accepted(arguments.pop("result", None))
         arguments["outcome"] = (outcomes | {"as-found": "as-found"}).get(remedy.outcome or "", accepted)
     if "logs" in arguments:
@@ -117,7 +110,7 @@ def _invoke(service: Service, *arguments: str) -> Result:
     """Run a command on the service's own handle, because a process can open a journal only once."""
     shared = SimpleNamespace(open=lambda *_, **__: contextlib.nullcontext(service.j))
     with mock.patch("journal.cli.opening.journal", shared):
-        answers = f"yes\n{_REASON}\nnull\n" * 3
+        answers = f"yes\n{REASON}\nnull\n" * 4
         return CliRunner().invoke(app, arguments, input=answers, env={"LOGNAME": OPERATOR}, catch_exceptions=False)
 
 
@@ -137,119 +130,92 @@ def _paste(service: Service, command: str) -> str:
 def command_line_offer(service: Service, remedy: Remedy) -> Offer:
     """Return the command that `status` prints for a remedy."""
     command = _command_for(service, remedy)
-    return Offer(command, partial(_paste, service, command))
+    return Offer(command, remedy.purpose, partial(_paste, service, command))
+
+
+def _status(service: Service, stream: str | None, *options: str) -> Result:
+    return _invoke(service, "status", str(service.location), *([f"--stream={stream}"] if stream else []), *options)
+
+
+def _printed_offers(service: Service, output: str) -> list[Offer]:
+    offers = []
+    for paragraph in output.split("\n\n"):
+        commands = _COMMAND.findall(paragraph)
+        text = squeeze(_COMMAND.sub("", paragraph))
+        offers += [Offer(command, text, partial(_paste, service, command)) for command in commands]
+    return offers
 
 
 def read_command_line(service: Service, stream: str | None) -> Shown:
-    arguments = ["status", str(service.location), *([f"--stream={stream}"] if stream else [])]
-    result, as_json = _invoke(service, *arguments), _invoke(service, *arguments, "--json")
+    result, as_json = _status(service, stream), _status(service, stream, "--json")
     assert result.exit_code == as_json.exit_code < 2, result.output
     report = json.loads(as_json.stdout)
     problems = report["problems"] if stream is None else [p for each in report["cursors"] for p in each["problems"]]
-    sections = [_squeeze(section) for section in re.split(r"\n(?=\S)", result.stdout.partition("\n\n")[2])]
+    sections = [squeeze(section) for section in _SECTION.split(result.stdout.partition("\n\n")[2])]
     listed = [
         (each["reason"], each["consumer"], each["count"], " ".join(s for s in sections if each["summary"][1:] in s))
         for each in problems
     ]
 
-    commands = re.findall(r"^ +(journal .*)", result.stdout, re.MULTILINE)
-    offers = [Offer(command, partial(_paste, service, command)) for command in commands]
-    headline = None if stream else _squeeze(result.stdout.partition("\n\n")[0])
-    return Shown(result.exit_code == 1, listed, offers, _squeeze(result.stdout), headline)
-
-
-class _Page(HTMLParser):
-    """Turns a page into a tree that can be searched with XPath."""
-
-    _VOID = ("br", "hr", "img", "input", "link", "meta", "wbr")
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.tree = TreeBuilder()
-
-    def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
-        self.tree.start(tag, {name: value or "" for name, value in attrs})
-        if tag in self._VOID:
-            self.tree.end(tag)
-
-    def handle_endtag(self, tag: str) -> None:
-        self.tree.end(tag)
-
-    def handle_data(self, data: str) -> None:
-        self.tree.data(data)
-
-
-def _get(client: TestClient, url: str) -> Element:
-    response = client.get(url)
-    assert response.status_code == 200, f"{url}\n{response.text}"
-    page = _Page()
-    page.feed(response.text)
-    return page.tree.close()
-
-
-def _text_of(element: Element) -> str:
-    return _squeeze("".join(element.itertext()))
-
-
-def _browser(service: Service) -> TestClient:
-    application = create_app(service.j, authorize=lambda _: OPERATOR, allow_writes=True)
-    return TestClient(application, "http://localhost", headers={"Origin": "http://localhost"}, follow_redirects=False)
+    offers = _printed_offers(service, result.stdout)
+    headline = None if stream else squeeze(result.stdout.partition("\n\n")[0])
+    return Shown(result.exit_code == 1, listed, offers, squeeze(result.stdout), headline)
 
 
 def read_page(service: Service, path: str, **query: str) -> str:
     """Return the text of any page."""
-    return _text_of(_get(_browser(service), f"{path}?{urlencode(query)}"))
+    return text_of(service.browser.get(f"{path}?{urlencode(query)}"))
+
+
+def address_of(stream: str | None) -> str:
+    """Return the page with the problems of a stream, or with all of them."""
+    return f"/consumer?{urlencode({'name': NAME, 'stream': stream})}" if stream else "/"
+
+
+def offers_on(service: Service, page: Element) -> list[Offer]:
+    return [
+        Offer(each.attrib["data-command"], prose_of(each), partial(_use, service, each))
+        for each in page.iterfind(".//*[@data-remedy]")
+    ]
 
 
 def read_pages(service: Service, stream: str | None) -> Shown:
-    client = _browser(service)
-    page = _get(client, f"/consumer?{urlencode({'name': NAME, 'stream': stream})}" if stream else "/")
+    page = service.browser.get(address_of(stream))
     listed = [
-        (each.attrib["data-reason"], each.get("data-consumer") or None, int(each.attrib["data-count"]), _text_of(each))
+        (each.attrib["data-reason"], each.get("data-consumer") or None, int(each.attrib["data-count"]), text_of(each))
         for each in page.iterfind(".//*[@data-reason]")
     ]
-    offers = [
-        Offer(each.attrib["data-command"], partial(_use, service, client, each))
-        for each in page.iterfind(".//*[@data-remedy]")
-    ]
+    offers = offers_on(service, page)
     if stream:
         return Shown(
             any("stuck" in each.attrib["class"] for each in page.iterfind(".//*[@data-reason]")),
             listed,
             offers,
-            _text_of(page),
+            text_of(page),
         )
     (headline,) = (each for each in page.iter() if "headline" in each.get("class", "").split())
-    return Shown("failed" in headline.attrib["class"], listed, offers, _text_of(page), _text_of(headline))
+    return Shown("failed" in headline.attrib["class"], listed, offers, text_of(page), text_of(headline))
 
 
-def _use(service: Service, client: TestClient, remedy: Element) -> None:
+def _use(service: Service, remedy: Element) -> None:
+    command = remedy.attrib["data-command"]
     if remedy.tag != "form":
         _paste(service, "".join(remedy.findall(".//code[@class='command']")[0].itertext()))
-    elif remedy.get("method") == "post":
-        _post(client, remedy)
-    else:
-        page = _get(client, f"{remedy.attrib['action']}?{urlencode(_fields_of(remedy))}")
-        action = remedy.attrib["data-remedy"]
-        if action == "resolve_group" and "--all" not in remedy.attrib["data-command"]:  # One effect at a time.
-            links = (each.attrib["href"] for each in page.iterfind(".//*[@id='effects']//a"))
-            action, page = "resolve", _get(client, next(link for link in links if link.startswith("/effect?")))
-        if path := _NEXT_FORMS.get(action):
-            _post(client, page.findall(path)[0])
-
-
-def _fields_of(form: Element) -> dict[str, str]:
-    """Return what a browser would send if the operator selected all rows, and kept a choice or else made the first."""
-    inputs = list(form.iter("input"))
-    chosen = [each for each in inputs if each.get("type") in ("hidden", "radio") or each.get("name") == "all"]
-    checked = [each for each in inputs if "checked" in each.attrib]
-    return {each.attrib["name"]: each.get("value", "on") for each in [*reversed(chosen), *checked]}
-
-
-def _post(client: TestClient, form: Element) -> None:
-    response = client.post(form.attrib["action"], data=_fields_of(form) | {"reason": _REASON, "result_type": "none"})
-    assert response.status_code == 303, (form.attrib, re.findall("id=.message.*", response.text))
+        return
+    page = service.browser.get(target_of(remedy))
+    if remedy.attrib["data-remedy"] not in ("describe_effect", "effects"):
+        form = page.findall(f".//*[@id='{_NEXT_FORMS.get(remedy.attrib['action'], 'actions')}']//form")[0]
+        # A cursor with unfinished work is only deleted if the operator agrees to that.
+        service.browser.post(form, **({"force": "on"} if "--delete" in command else {}))
 
 
 Display = Callable[[Service, str | None], Shown]
 DISPLAYS: dict[str, Display] = {"j.admin": read_admin, "command line": read_command_line, "pages": read_pages}
+OFFERS: dict[str, Callable[[Service, str | None], list[Offer]]] = {
+    "j.admin": lambda service, stream: [
+        admin_offer(service, remedy) for each in list_problems(service, stream) for remedy in each.remedies
+    ],
+    "command line": lambda service, stream: _printed_offers(service, _status(service, stream).stdout),
+    "pages": lambda service, stream: offers_on(service, service.browser.get(address_of(stream))),
+}
+"""Reads only the offers of each display."""

@@ -2,7 +2,9 @@
 
 import contextlib
 import math
-from dataclasses import dataclass
+import shutil
+import threading
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
@@ -17,6 +19,7 @@ from journal._engine.log.cursors import read_row
 from journal.testing import ManualClock
 from recovery.scheduling.breaker import Breaker
 from tests.integration.situations import troubles
+from tests.integration.situations.browser import Browser
 from tests.integration.situations.troubles import DAY, HOUR, Trouble
 from tests.support import postgres, rows
 from tests.support.cli import json_logger
@@ -42,6 +45,7 @@ class Runner:
 
 RECOVER = Runner("recover", "recover")
 PARALLEL_RECOVER = Runner("parallel recover", "recover", concurrency=8)
+SCRIPT = Runner("script", "recover")
 SINGLE = Runner("single worker", "consumer")
 CONCURRENT = Runner("eight workers", "consumer", concurrency=8)
 PROJECTION = Runner("projection", "projection")
@@ -69,18 +73,41 @@ class Service:
         self._calls = contextlib.ExitStack()
         self._worker: contextlib.ExitStack | None = None
         self._is_sealed = False
+        self._can_rewind = isinstance(location, Path)
+        self._options_of_open = {"create": True, "grace": 0, "wait_timeout": 0.01, "validate": self._validate}
         (folder / "old").mkdir()
         self.open()
 
     def open(self, **options: Any) -> None:
         logger = json_logger(self.folder / "old" / "service.log")
-        defaults = {"create": True, "grace": 0, "wait_timeout": 0.01, "validate": self._validate}
-        self.j = journal.open(self.location, clock=self.clock, logger=logger, **(options or defaults))
+        self.j = journal.open(self.location, clock=self.clock, logger=logger, **(options or self._options_of_open))
+        self.browser = Browser(self.j)
 
     def close(self) -> None:
         self._calls.close()
         self.stop_worker()
+        self.browser.close()
         self.j.close()
+
+    def reopen(self, **options: Any) -> None:
+        """Open the journal with further options from now on."""
+        self.close()
+        self._options_of_open |= options
+        self.open()
+
+    @property
+    def can_rewind(self) -> bool:
+        """Whether its files hold the whole situation, which isn't so while a worker or an effect is running."""
+        return self._can_rewind and self._worker is None
+
+    def save(self) -> None:
+        shutil.copytree(self.folder, self.folder.with_suffix(".saved"))
+
+    def rewind(self) -> None:
+        """Put back the files that `save` has copied."""
+        self.close()
+        shutil.copytree(self.folder.with_suffix(".saved"), self.folder, dirs_exist_ok=True)
+        self.open()
 
     def intents(self, event: Committed) -> list[Intent]:
         return [] if event.stream in self._removed else self._troubles[event.stream].intents(event)
@@ -95,6 +122,7 @@ class Service:
 
     def _options(self) -> dict[str, Any]:
         options = {"intents": self.intents, "start": "beginning", "concurrency": self.runner.concurrency}
+        options |= {"keep_going": True, "max_sleep": 0} if self.runner is SCRIPT else {}
         return options | ({"on_unresolved": "skip"} if troubles.SKIPPED in self._troubles.values() else {})
 
     def work(self, **options: Any) -> None:
@@ -123,6 +151,10 @@ class Service:
         event = self.j.append(stream, {}, op_id=f"order-{self.j.head() + 1}")
         assert isinstance(event, Committed)
         return event
+
+    def change(self, stream: str, trouble: Trouble) -> None:
+        """Let the next tries of a stream have another trouble."""
+        self._troubles[stream] = trouble
 
     def fail(self, *kinds: Trouble) -> None:
         """Block a new stream with each of these troubles."""
@@ -159,6 +191,7 @@ class Service:
 
     def hang(self, j: journal.Journal, key: Any) -> None:
         """Start a direct effect that doesn't return until the end of the test."""
+        self._can_rewind = False
         call = BlockingStub()
         self._calls.callback(BackgroundCall(lambda: j.effect(key, run=call)).join)
         self._calls.callback(call.open)
@@ -181,6 +214,40 @@ class Service:
             event = self.append(trouble, stream)
         if self.runner is CONCURRENT:
             wait_until(lambda: (row := read_row(self.j._store, NAME)) and row.last_read >= event.position)
+
+    def congest(self, count: int, *, waiting: int) -> None:
+        """Append events for a provider whose calls don't return, until that many of them are queued for it."""
+        answered = threading.Event()
+        self._calls.callback(answered.set)
+        self.flood(replace(troubles.SLOW, before=answered.wait), count, waiting=waiting)
+
+    def flood(self, trouble: Trouble, count: int, *, waiting: int) -> None:
+        """Append events for one provider, and wait until that many of them are queued for it."""
+        for _ in range(count):
+            self.append(trouble)
+        self.work()
+
+        def is_queued() -> bool:
+            row = read_row(self.j._store, NAME)
+            assert row is not None
+            return row.waiting is not None and [each.waiting for each in row.waiting.slow_providers] == [waiting]
+
+        wait_until(is_queued)
+
+    def run_saga(self, saga: journal.Saga) -> None:
+        """Start a saga, and its worker, and wait until that has saved a failure."""
+        self.reopen(state=saga.reducer)
+        saga.start(self.j, "7", {"customer": "ann"})
+        self._worker = contextlib.ExitStack()
+        self._worker.enter_context(saga.consumer(self.j, retry=Retry(stuck_after=1, initial=HOUR)))
+
+        def has_failed() -> bool:
+            row = read_row(self.j._store, saga.name)
+            return row is not None and any(
+                each.failure.is_stuck for _, each in read_failures(self.j._store, saga.name, row)
+            )
+
+        wait_until(has_failed)
 
     def put_off_probes(self) -> None:
         """Keep an open circuit from trying further events, which it does by the real time."""
@@ -207,11 +274,12 @@ class Service:
     def pause(self) -> None:
         self.j.admin.pause(NAME, **BY)
 
-    def park(self) -> None:
-        """Park the journal's first event, and let the cursor pass it."""
-        self.j.admin.park_event(NAME, 1, force=True, **BY)
+    def park(self, *positions: int) -> None:
+        """Park some events, by default the journal's first, and let the cursor pass them."""
+        for position in positions or (1,):
+            self.j.admin.park_event(NAME, position, force=True, **BY)
         self.work()
-        self.j.wait_for_cursor(NAME, 1, timeout=60)
+        self.j.wait_for_cursor(NAME, max(positions, default=1), timeout=60)
 
     def back_up(self) -> None:
         self.j.store.backup(self.folder / "backup")

@@ -9,13 +9,16 @@ from operator import methodcaller as step
 from typing import Any, Literal
 
 from journal import Committed, Intent
-from tests.integration.situations import troubles as t
+from journal.values.rows import REMEDIES
+from tests.integration.situations import lists, troubles as t
+from tests.integration.situations.orders import Provider
 from tests.integration.situations.service import (
     CONCURRENT,
     NAME,
     PARALLEL_RECOVER,
     PROJECTION,
     RECOVER,
+    SCRIPT,
     SINGLE,
     Runner,
     Service,
@@ -49,8 +52,13 @@ class Situation:
         who: Who has to act.
         offers: Actions that an operator needs here. The displays may offer more.
         withholds: Actions that would be useless or harmful here.
+        says: Phrases that every display must have.
+        headline: A part of the headline.
+        never_says: Phrases that none may have.
         stop: The `Stop.reason` with which `recover` has last returned, if that is the runner.
         stream: If set, the operator looks at this stream only.
+        only_stream: If set, the view of this stream must show the same as that of the journal.
+        has_one_due_event: Whether parking one event leaves a missing worker with nothing to do, which ends its alarm.
         stores: The stores on which to stage it.
     """
 
@@ -61,8 +69,13 @@ class Situation:
     who: Literal["nobody", "operator", "provider"]
     offers: tuple[str, ...] = ()
     withholds: tuple[str, ...] = ()
+    says: tuple[str, ...] = ()
+    headline: str = ""
+    never_says: tuple[str, ...] = ()
     stop: str | None = None
     stream: str | None = None
+    only_stream: str | None = None
+    has_one_due_event: bool = False
     stores: tuple[str, ...] = ("lmdb",)
 
     @property
@@ -95,12 +108,9 @@ def fail(*troubles: Trouble) -> Step:
 def blocked_by(trouble: Trouble, count: int = 1) -> list[Cause]:
     """Return the causes of streams that a trouble blocks."""
     provider = trouble.options.get("provider")
-    causes = [Cause(trouble.reason, count, trouble.error, provider)]
-    if trouble.reason in ("uncertain", "proof-rejected", "orphaned"):
-        causes.append(Cause("uncertain-effect", count, consumer=None))
-    if provider:
-        causes.append(Cause("outage", count, provider=provider))
-    return causes
+    return [
+        Cause("outage" if trouble.run is t.DOWN.run and provider else trouble.reason, count, trouble.error, provider)
+    ]
 
 
 def each_stop() -> Iterator[Situation]:
@@ -164,6 +174,7 @@ def each_state() -> Iterator[Situation]:
                 steps=[fail(t.BUG), STOP, AFTER_THE_BACKOFF],
                 causes=[*blocked_by(t.BUG), Cause("unattended")],
                 who="operator",
+                has_one_due_event=True,
                 stores=BOTH_STORES if runner is SINGLE else ("lmdb",),
             )
     yield Situation(
@@ -200,6 +211,7 @@ def several_causes() -> Iterator[Situation]:
         "a failure, a poll and a late timer without a process",
         steps=[fail(t.FAILED, t.WAITING), STOP, step("set_timer", "ann"), AFTER_THE_BACKOFF],
         causes=[*blocked_by(t.FAILED), Cause("waiting"), Cause("unattended"), Cause("timer-late", consumer=None)],
+        has_one_due_event=True,
     )
     for runner in (RECOVER, SINGLE):
         yield Situation(
@@ -218,12 +230,14 @@ def outages() -> Iterator[Situation]:
         yield row("a long outage", steps=[fail(t.STILL_DOWN), SIX_MINUTES], who="provider")
     steps = [fail(t.DOWN, t.DOWN, t.DOWN), SIX_MINUTES]
     yield Situation("an outage for three", CONCURRENT, steps, blocked_by(t.DOWN, 3), "provider", withholds=(PARK,))
+    steps = [fail(t.STILL_DOWN), step("queue", t.STILL_DOWN, 29), SIX_MINUTES]
+    yield Situation("an outage for 30", SINGLE, steps, blocked_by(t.DOWN, 30), "provider")
 
 
 def limits() -> Iterator[Situation]:
     row = partial(Situation, runner=CONCURRENT)
     backlog = [step("put_off_probes"), fail(*[t.DOWN] * 8), step("queue", t.DOWN, 12)]
-    causes = [Cause("failed", 8, t.DOWN.error, "payments"), Cause("outage", 20, provider="payments")]
+    causes = blocked_by(t.DOWN, 20)
     yield row("an open circuit", steps=[patiently, *backlog], causes=causes, who="nobody", withholds=(PARK, DISMISS))
     yield row(
         "an open circuit for six minutes",
@@ -317,7 +331,7 @@ def alarms() -> Iterator[Situation]:
         for trouble in (t.FAILED, t.WAITING):
             steps = [partial(kill_worker, trouble), SIX_MINUTES]
             causes = [*blocked_by(trouble), Cause("unattended")]
-            yield Situation(f"killed while {trouble.name}", runner, steps, causes, "operator")
+            yield Situation(f"killed while {trouble.name}", runner, steps, causes, "operator", has_one_due_event=True)
     hung = [lambda service: service.hang(service.j, "export"), step("wait", minutes=61)]
     yield Situation("a hung effect", RECOVER, hung, [Cause("hung-effect", consumer=None)], "operator")
 
@@ -336,6 +350,117 @@ def parked_events() -> Iterator[Situation]:
     yield Situation("a queued retry", RECOVER, queued, [Cause("queued")], "nobody")
     failed = [Cause("retry-failed", error="KeyError")]
     yield Situation("a failed retry", RECOVER, [*queued, step("work")], failed, "operator", offers=(RETRY,))
+    rejected = [fail(t.FAILED), step("park"), step("change", "failed-1", t.DECLINED), retry_parked, step("work")]
+    yield Situation(
+        "a parked event that was rejected",
+        RECOVER,
+        rejected,
+        [Cause("retry-failed"), *blocked_by(t.DECLINED)],
+        "operator",
+        withholds=(RETRY,),
+    )
+    two = [fail(t.FAILED, t.UNMAILED), step("park", 1, 2)]
+    yield Situation("parked at different effects", CONCURRENT, two, [Cause("parked")] * 2, "nobody", offers=(RETRY,))
+
+
+def park_all(*troubles: Trouble) -> Step:
+    """Return a step that parks a new event with each of these troubles."""
+
+    def park(service: Service) -> None:
+        positions = [service.append(trouble).position for trouble in troubles]
+        service.work()
+        service.park(*positions)
+
+    return park
+
+
+def dead_workers() -> Iterator[Situation]:
+    """Yield something to park, retry, resolve or dismiss, while an event waits for a worker that has stopped."""
+    dead = [STOP, step("append", t.HEALTHY), AFTER_THE_BACKOFF]
+    for runner in WORKERS:
+        row = partial(Situation, runner=runner, who="operator")
+        causes = [*blocked_by(t.UNCERTAIN), Cause("unattended")]
+        yield row("an uncertain effect and no process", steps=[fail(t.UNCERTAIN), *dead], causes=causes, offers=(PARK,))
+        steps, causes = [fail(t.FAILED), step("park"), *dead], [Cause("parked"), Cause("unattended")]
+        yield row("a parked event and no process", steps=steps, causes=causes, offers=(RETRY, DISMISS))
+        steps, causes = [patiently, fail(t.BUG), STOP, SIX_MINUTES], [*blocked_by(t.BUG), Cause("stopped")]
+        yield row("a bug and a stopped worker", steps=steps, causes=causes)
+
+
+def scripts() -> Iterator[Situation]:
+    row = partial(Situation, runner=SCRIPT, who="operator")
+    mails = [step("queue", t.DELIVERED, 51), step("queue", t.UNANSWERED, 4), step("queue", t.DEFERRED, 1)]
+    yield row(
+        "51 delivered mails, four in doubt and one deferred",
+        steps=[park_all(t.FAILED), *mails, step("work"), step("work")],
+        causes=[Cause("parked"), *blocked_by(t.UNCERTAIN, 4), Cause("failed", error="451", provider="mail")],
+        offers=(DISMISS,),
+        never_says=("which keeps failing",),
+    )
+    others = [step("queue", trouble, 1) for trouble in (t.HEALTHY, t.DECLINED, t.UNCERTAIN, t.BUG, t.WAITING)]
+    yield row(
+        "mixed leftovers",
+        steps=[park_all(t.FAILED, t.FAILED, t.UNMAILED), *others, step("work"), step("work")],
+        causes=[
+            *[Cause("parked")] * 3,
+            *blocked_by(t.DECLINED),
+            *blocked_by(t.UNCERTAIN),
+            *blocked_by(t.BUG),
+            Cause("waiting"),
+        ],
+        offers=(RETRY, DISMISS),
+    )
+
+
+ROW_REASONS = {
+    "waiting": "waiting",
+    "missing": "withheld",
+    "rejected": "permanent-failure",
+    "changed": "conflict",
+    "uncertain": "uncertain",
+    "parked": "parked",
+    "stuck": "error",
+}
+
+
+def rows() -> Iterator[Situation]:
+    row = partial(Situation, runner=RECOVER, never_says=lists.FOR_CONSUMERS)
+    for name, case in lists.CASES.items():
+        yield row(
+            f"a row, {name}",
+            steps=[case.run],
+            causes=[Cause(ROW_REASONS[case.state])],
+            who="operator" if case.needs_operator else "nobody",
+            offers=case.offers,
+            says=(REMEDIES[case.state].replace("`", ""),),
+            headline=f"1 {case.state} row",
+            only_stream="bob",
+        )
+    counts = {"waiting": 1, "missing": 1, "rejected": 2, "changed": 1, "uncertain": 2, "parked": 4, "stuck": 1}
+    causes = [Cause(ROW_REASONS[state], count) for state, count in counts.items()]
+    yield row("twelve leftover rows", steps=[lists.leave_twelve], causes=causes, who="operator")
+
+
+def sagas() -> Iterator[Situation]:
+    row = partial(Situation, runner=CONCURRENT, who="operator")
+    declined = [lambda service: service.run_saga(Provider(ship="declined", refund="declined").saga())]
+    refund = Cause("failed", error="no refund", consumer="order")
+    yield row("a declined refund", steps=declined, causes=[refund], offers=("resolve",))
+    dead = [*declined, STOP, AFTER_THE_BACKOFF]
+    yield row(
+        "a declined refund and no process",
+        steps=dead,
+        causes=[refund, Cause("unattended", consumer="order")],
+        has_one_due_event=True,
+    )
+
+
+def busy_providers() -> Iterator[Situation]:
+    row = partial(Situation, runner=CONCURRENT, who="nobody", withholds=(PARK, DISMISS), never_says=("keeps failing",))
+    queue = [Cause("slow", 4, provider="payments")]
+    yield row("a slow provider", steps=[step("congest", 12, waiting=4), SIX_MINUTES], causes=queue)
+    limited = [step("reopen", rate_limits={"payments": 1 / t.HOUR}), step("flood", t.SLOW, 5, waiting=4), SIX_MINUTES]
+    yield row("a rate-limited provider", steps=limited, causes=queue)
 
 
 def resubmit(service: Service) -> None:
@@ -390,6 +515,11 @@ SITUATIONS = [
     *limits(),
     *alarms(),
     *parked_events(),
+    *dead_workers(),
+    *scripts(),
+    *rows(),
+    *sagas(),
+    *busy_providers(),
     *restores(),
     *timers_and_outbox(),
 ]

@@ -67,9 +67,10 @@ class Orders:
                 return
             # The saga had ended before the restore, so every uncertain effect has happened.
             for problem in problems:
-                if problem.reason == "uncertain-effect":
-                    offers = [each for each in problem.remedies if each.outcome in ("accepted", "as-found")]
-                    command_line_offer(shop, (offers or problem.remedies[-1:])[0]).take()
+                if problem.reason in ("uncertain", "uncertain-effect"):
+                    resolutions = [each for each in problem.remedies if each.action.startswith("resolve")]
+                    offers = [each for each in resolutions if each.outcome in ("accepted", "as-found")]
+                    command_line_offer(shop, (offers or resolutions[-1:])[0]).take()
         pytest.fail(f"the restore doesn't end: {problems}")
 
 

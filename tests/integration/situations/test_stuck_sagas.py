@@ -4,6 +4,7 @@ import contextlib
 import itertools
 from dataclasses import dataclass, field
 from datetime import timedelta
+from functools import partial
 
 import pytest
 
@@ -45,6 +46,10 @@ POINTS = {
     "declined after the point of no return": Point(DONE, {"invoice": "declined"}, by_hand="invoice"),
     "worker lacks a step": Point(UNDONE, {"ship": "declined", "refund": "down"}, lacks="charge"),
 }
+
+
+def only_hurries(parked, remedy):
+    return remedy.action == "retry_consumer" and remedy.arguments.get("position") not in parked
 
 
 class Shop:
@@ -96,7 +101,8 @@ class Shop:
             if not onward:
                 return
             # A retry that only hurries an event doesn't help if that event waits for a parked one.
-            self.take(min(onward, key=lambda each: each.purpose == "To retry now"))
+            parked = {each.position for cursor in self.j.admin.consumers() for each in cursor.parked}
+            self.take(min(onward, key=partial(only_hurries, parked)))
 
 
 CASES = [

@@ -26,6 +26,8 @@ class Trouble:
         tries: How often the event has to be tried to get into that state.
         run: What the effect raises, or else returns.
         raises: What `intents` raises.
+        before: What the effect calls first.
+        is_mail: Whether the effect is a mail that follows a successful payment, instead of being the payment.
         options: Further options of the `Intent`.
     """
 
@@ -36,14 +38,19 @@ class Trouble:
     tries: int = 1
     run: Any = None
     raises: Callable[[], Exception] | None = None
+    before: Callable[[], object] = object
+    is_mail: bool = False
     options: dict[str, Any] = field(default_factory=dict)
 
     def intents(self, event: Committed) -> list[Intent]:
         if self.raises:
             raise self.raises()
-        return [Intent(event.effect_key("pay"), self._run, **{"idempotent": False} | self.options)]
+        paid = [Intent(event.effect_key("pay"), dict, idempotent=False)] if self.is_mail else []
+        key = event.effect_key("mail" if self.is_mail else "pay")
+        return [*paid, Intent(key, self._run, **{"idempotent": False} | self.options)]
 
     def _run(self) -> object:
+        self.before()
         if isinstance(self.run, Exception):
             raise type(self.run)(*self.run.args)
         return self.run
@@ -73,6 +80,14 @@ UNSTORABLE = Trouble("unstorable", "proof-rejected", "object", "unresolved", run
 WAITING = Trouble("waiting", "waiting", stop="waiting", raises=lambda: RetryAfter(30 * DAY))
 DECLINED = Trouble("declined", "permanent-failure", "card declined", run=_DECLINE, options={"permanent": DeclinedError})
 CONTINUED = Trouble("continued", "continued-effect", "no answer", run=_SILENCE, options={"on_uncertain": "continue"})
+UNMAILED = replace(FAILED, name="unmailed", is_mail=True)
+SLOW = Trouble("slow", "slow", options={"provider": "payments"})
+
+DELIVERED = Trouble("delivered", "", is_mail=True, options={"provider": "mail"})
+UNANSWERED = replace(UNCERTAIN, name="unanswered", is_mail=True, options={"provider": "mail"})
+DEFERRED = replace(
+    UNMAILED, name="deferred", error="451", run=NotPerformed("451 try later"), options={"provider": "mail"}
+)
 
 # The service does something to the effect's key, or changes its own code, to bring these about.
 CONFLICT = Trouble("conflict", "conflict", stop="conflict", options={"request": "9 euros"})
