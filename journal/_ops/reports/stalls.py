@@ -246,5 +246,5 @@ def is_hung(entry: records.StoredEffectEvent, now: int) -> bool:
 
 
 def lacks_process(status: CursorStatus) -> bool:
-    """Return whether a consumer needs a process of its own, and has none. One that is paused doesn't need any."""
-    return status.kind not in (None, *cursors.CALLED_KINDS) and not status.is_running and not status.is_paused
+    """Return whether a consumer needs a process of its own, and has none."""
+    return status.kind not in (None, *cursors.CALLED_KINDS) and not status.is_running

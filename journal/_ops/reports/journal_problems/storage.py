@@ -46,8 +46,11 @@ def collect(survey: Survey) -> Iterator[Problem]:
 def _is_outbox_overdue(status: Status) -> bool:
     """Return whether enqueued events have waited too long for a process. They may wait for a nightly `recover`."""
     # An enqueued event isn't in the log yet, so the consumer that should append it doesn't seem to have any work.
-    needs_process = status.unchecked > 0 or any(lacks_process(cursor) for cursor in status.cursors)
-    return needs_process and status.outbox_seconds >= _OUTBOX_SECONDS_MAX
+    absent = [cursor.name for cursor in status.cursors if lacks_process(cursor)]
+    paused = {pause.name: (status.at - pause.at).total_seconds() for pause in status.pauses}
+    # A paused consumer doesn't need a process, but its pause doesn't end an alarm that was already raised.
+    waits = [status.outbox_seconds - paused.get(name, 0) for name in absent]
+    return max([*waits, status.outbox_seconds if status.unchecked else 0]) >= _OUTBOX_SECONDS_MAX
 
 
 def _advise_on_outbox(facts: Status) -> Iterator[str]:
