@@ -18,7 +18,8 @@ from tests.faults.simulation.releases.bugs import RELEASE_BUGS
 from tests.faults.simulation.releases.workload import ReleaseSimulation
 from tests.faults.simulation.scheduler import ViolationError
 from tests.faults.simulation.shop.bugs import SHOP_BUGS
-from tests.faults.simulation.shop.workload import ShopSimulation
+from tests.faults.simulation.shop.repeats import FORGOTTEN
+from tests.faults.simulation.shop.workload import COMPLETED, ShopSimulation
 from tests.faults.simulation.simulation import Simulation
 
 WORKLOADS: Final = {
@@ -39,6 +40,12 @@ CONSUMER_SEEDS_MIN: Final = {
     ReleaseSimulation: 30,
 }
 CONSUMER_SEEDS_MAX: Final = 300
+RARE_SITUATIONS: Final = {
+    FORGOTTEN: {"time": True, "book": 40, "consume": 8, "restore": 0, "reply-lost": 0.4},
+    COMPLETED: {"restore": 1, "free_complete_streams": 6, "free_all_streams": 1, "fire_lost_timer": 8},
+}
+"""The settings that make a situation likely. They apply if it is still missing after the minimum of seeds."""
+NIGHTLY_SHOP_SEEDS: Final = 200
 BUG_SEEDS_MAX: Final = 2_000
 BLOCKS: Final = 4
 
@@ -50,12 +57,21 @@ def test_invariants_hold(workload: type[Simulation], block: int) -> None:
         workload(seed).run()
 
 
-@pytest.mark.timeout(900)  # The shop needs over two minutes of a core, which CI shares between several processes.
+@pytest.mark.slow(nightly=True)
+@pytest.mark.parametrize("block", range(BLOCKS))
+def test_invariants_of_the_shop_hold_for_more_seeds(block: int) -> None:
+    for seed in range(block, NIGHTLY_SHOP_SEEDS, BLOCKS):
+        ShopSimulation(seed).run()
+
+
 @pytest.mark.parametrize("workload", CONSUMER_SEEDS_MIN)
 def test_invariants_of_consumers_hold_in_every_counted_situation(workload: type[Simulation]) -> None:
     coverage: Counter[str] = Counter()
     for seed in range(CONSUMER_SEEDS_MAX):
-        simulation = workload(seed)
+        missing = [settings for situation, settings in RARE_SITUATIONS.items() if coverage.get(situation) == 0]
+        settings = missing[0] if missing and seed > CONSUMER_SEEDS_MIN[workload] else {}
+        print(f"seed {seed} has the settings {settings}")
+        simulation = workload(seed, settings)
         simulation.run()
         coverage.update(simulation.coverage)
         if seed >= CONSUMER_SEEDS_MIN[workload] and all(coverage.values()):
