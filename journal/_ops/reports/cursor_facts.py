@@ -14,6 +14,7 @@ import msgspec
 
 from journal._base import storage
 from journal._base.format import records, tables
+from journal._engine.consumers.progress import delays
 from journal._engine.consumers.progress.failures import WAITING
 from journal._engine.consumers.repairs import cursor_actions, resolutions
 from journal._engine.effects import ledger
@@ -62,7 +63,8 @@ class CursorFacts:
     """The stored state of one cursor. `owner` is the live process that runs its consumer, if there is one.
 
     Attributes:
-        effects: The unsettled effects of all callers. Of very many failed ones, it has only the first.
+        effects: The unsettled effects of all callers, by key. Of very many failed ones, it has only the first.
+        own_effects: Those of this cursor.
         failure: The failure in the cursor's own row, which stops all of its streams.
         poll: The wait in that row, if the whole cursor has stopped at an event that isn't ready.
         alarm_time: The time by which alarms go. It stands still during a pause, which so neither raises nor ends one.
@@ -76,7 +78,10 @@ class CursorFacts:
     ) -> None:
         self.survey, self.name, self.row = survey, name, row
         self.store, self.now, self.selection = survey.store, survey.now, survey.selection
-        self.effects = [state.record for state in survey.unsettled]
+        self.effects: dict[bytes | None, records.StoredEffectEvent] = {
+            state.record.key: state.record for state in survey.unsettled
+        }
+        self.own_effects = [each for each in self.effects.values() if each.consumer == name]
         self.is_running = owner is not None
         self.worker = owner.process if owner else None
         self.has_retry_loop = row.kind not in (None, *cursors.CALLED_KINDS)
@@ -93,25 +98,37 @@ class CursorFacts:
     @cached_property
     def needing_resolution(self) -> set[int]:
         """The events that are stuck at their first failure, because they need a resolution."""
-        own = (each for each in self.effects if each.consumer == self.name and not ledger.is_continued(each))
+        own = (each for each in self.own_effects if not ledger.is_continued(each))
         return {each.event_position for each in own if each.phase is records.UNCERTAIN or ledger.has_succeeded(each)}
 
     @cached_property
     def in_doubt(self) -> set[int]:
         """The events with an unfinished effect that may have happened."""
-        own = (each for each in self.effects if each.consumer in (self.name, ""))
+        own = (each for each in self.effects.values() if each.consumer in (self.name, ""))
         return {each.event_position for each in own if ledger.may_have_happened(each)}
+
+    @cached_property
+    def delay_ends_at(self) -> int:
+        """Until when the whole cursor waits because of a `RetryAfter`, or 0. A new owner waits just as long."""
+        if self.failure:
+            return delays.read_end(self.store, self.failure, self.now) or 0
+        return self.poll.not_before if self.poll else 0
 
     @cached_property
     def after_poll(self) -> Committed | None:
         """The first unread event behind the one at which the whole cursor has stopped to poll."""
         return self._next_event(max(self.poll.position, self.row.last_read))[0] if self.poll else None
 
-    def read_backlog(self) -> tuple[list[Committed], bool]:
-        """Return the first events after the cursor, and whether there are more."""
+    @cached_property
+    def backlog(self) -> tuple[list[Committed], bool]:
+        """The first events after the cursor, and whether there are more."""
         events = chain.from_iterable(reading.Scan(self.store, self.row.stream, self.row.cursor).remaining(sys.maxsize))
         backlog = list(islice(events, COUNTED_MAX + 1))
         return backlog[:COUNTED_MAX], len(backlog) > COUNTED_MAX
+
+    def is_attempting(self, entry: records.StoredEffectEvent) -> bool:
+        """Return whether a process that hasn't ended is running an effect, although it may no longer respond."""
+        return entry.phase is records.INTENT and self.store.owner_status(entry.owner) is not None
 
     def with_limit(self, limit: int) -> CursorFacts:
         """Return the same facts, but select another number of events."""

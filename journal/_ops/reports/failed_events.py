@@ -101,29 +101,25 @@ def _own_failure(facts: CursorFacts) -> Iterator[FailedEvent]:
 
 def _is_stuck(facts: CursorFacts, failure: records.ConsumerFailure, event: Committed | None) -> bool:
     """Return whether the failure that stops a whole cursor has gone on for too long."""
-    entry = next((each for each in facts.effects if each.key == failure.key), None)
     if event is not None and facts.failure and facts.row.kind in cursors.CALLED_KINDS:
-        return _is_recovery_stuck(facts, failure, event, entry)
+        return _is_recovery_stuck(facts, failure, event)
     if failure.is_stuck or not facts.has_retry_loop:
         return failure.is_stuck
-    if entry is not None:  # A week is the limit, however many attempts the consumer's `retry` has left.
+    if entry := facts.effects.get(failure.key):  # A week is the limit, however many attempts `retry` has left.
         return facts.now - entry.first_at >= WAITING_NANOSECONDS_MAX
     # No effect has recorded the first failure, for example because `intents` raises.
     return event is not None and facts.has_stood_still_at(event)
 
 
-def _is_recovery_stuck(
-    facts: CursorFacts, failure: records.ConsumerFailure, event: Committed, entry: records.StoredEffectEvent | None
-) -> bool:
+def _is_recovery_stuck(facts: CursorFacts, failure: records.ConsumerFailure, event: Committed) -> bool:
     """Judge a failure of `recover` by its age. The program decides how often it calls, so the count means little."""
     if failure.reason in ("in_flight", "restored"):  # A hung effect and an unfinished restore are reported as such.
         return False
-    delay_ends_at = delays.read_end(facts.store, failure, facts.now)
-    if delay_ends_at is not None and failure.count == 1:  # Further delays must not hide an endless failure.
-        return facts.seconds_since(delay_ends_at) >= STUCK_SECONDS
-    if entry is None:
-        return facts.age(event) >= STUCK_SECONDS
-    return _has_failed_for_long(entry, facts.now)
+    if facts.delay_ends_at and failure.count == 1:  # Further delays must not hide an endless failure.
+        return facts.seconds_since(facts.delay_ends_at) >= STUCK_SECONDS
+    if entry := facts.effects.get(failure.key):
+        return _has_failed_for_long(entry, facts.now)
+    return facts.age(event) >= STUCK_SECONDS
 
 
 def _has_failed_for_long(entry: records.StoredEffectEvent, now: int) -> bool:
@@ -139,9 +135,7 @@ def _infer_failure(facts: CursorFacts) -> records.ConsumerFailure | None:
     event = facts.first
     if event is None or facts.is_running or facts.poll or facts.waiting.blocked or facts.waiting.not_ready:
         return None
-    failing = _failing_effects(facts.effects)
-    links = (event.position, (event.stream, event.epoch, event.op_id))
-    entry = next(filter(None, (failing.get((name, link)) for name in (facts.name, "") for link in links)), None)
+    entry = _failing_effect(facts, event)
     if entry is None:
         return None
     reason = {records.UNCERTAIN: "uncertain", records.FAILED: "failed"}.get(entry.phase, "unresolved")
@@ -149,16 +143,18 @@ def _infer_failure(facts: CursorFacts) -> records.ConsumerFailure | None:
     return records.ConsumerFailure(entry.attempts, is_stuck, key=entry.key, reason=reason)
 
 
-def _failing_effects(effects: list[records.StoredEffectEvent]) -> dict[object, records.StoredEffectEvent]:
-    """Return the effects whose last attempt ended badly, by consumer and by their event's position or identity.
+def _failing_effect(facts: CursorFacts, event: Committed) -> records.StoredEffectEvent | None:
+    """Return an event's effect whose last attempt ended badly. The cursor's own comes before one without a consumer.
 
     A continued effect stops no cursor, even if its consumer has ended before it could pass the event.
     """
-    return {
+    failing = {
         (each.consumer, each.event_position or decode_key(each.key)[:3]): each
-        for each in effects
+        for each in facts.effects.values()
         if each.phase is not records.INTENT and each.reason != ledger.NOT_STARTED and not ledger.is_continued(each)
     }
+    links = (event.position, (event.stream, event.epoch, event.op_id))
+    return next(filter(None, (failing.get((name, link)) for name in (facts.name, "") for link in links)), None)
 
 
 def _waiting_failures(facts: CursorFacts) -> Iterator[FailedEvent]:

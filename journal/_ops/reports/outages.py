@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
-from functools import cached_property
 from typing import Final
 
 from msgspec.structs import replace
@@ -25,7 +24,6 @@ from journal._ops.reports.cursor_facts import CursorFacts
 from journal._ops.reports.failed_events import FailedEvent
 from journal._ops.reports.remedies import RETRIED_REASONS, to_retry
 from journal.errors import StoredKey
-from journal.values import Committed
 from journal.values.admin import CursorStatus, Outage
 from journal.values.problems import Problem, Remedy
 
@@ -69,8 +67,9 @@ class Outages:
         # The first event that needs a resolution must count, however many other events have failed before it.
         self._rows = waiting.first_failures | waiting.first_failed(facts.needing_resolution)
         self._is_cut = waiting.blocked > len(self._rows)
-        self._own = _own_failure(facts, failed)
-        self._rows |= self._own
+        own = _own_failure(facts, failed)
+        self._stopping = {row.provider for row in own.values()}  # the provider that stops the whole cursor, if any
+        self._rows |= own
         self._by_provider: defaultdict[str | None, dict[int, FailedRow]] = defaultdict(dict)
         for position, row in self._rows.items():
             self._by_provider[row.provider][position] = row
@@ -105,18 +104,11 @@ class Outages:
                 is_lower_bound=outage.is_lower_bound,
                 provider=outage.provider,
                 since=None if since is None else to_datetime(since),
-                behind=max(len(self._backlog[0]) - outage.groups, 0) if self._stops_cursor(outage.provider) else 0,
-                blocks_others=outage.provider is None or self._stops_cursor(outage.provider),
+                behind=max(len(self._facts.backlog[0]) - outage.groups, 0) if outage.provider in self._stopping else 0,
+                blocks_others=outage.provider is None or outage.provider in self._stopping,
                 advice=_SLOW_ADVICE if outage.is_slow else self._advise(outage, is_long=is_long),
                 remedies=tuple(self._offer_retry(outage)),
             )
-
-    @cached_property
-    def _backlog(self) -> tuple[list[Committed], bool]:
-        return self._facts.read_backlog()
-
-    def _stops_cursor(self, provider: str | None) -> bool:
-        return any(row.provider == provider for row in self._own.values())
 
     def _is_widespread(self, outage: Outage) -> bool:
         is_held_back = outage.provider is None or outage.provider in self._circuits
@@ -131,8 +123,8 @@ class Outages:
         if event is None:
             return None
         # The event may have polled for hours before the outage began.
-        keys = {row.failure.key for row in self._by_provider[outage.provider].values()}
-        failing = [entry for entry in facts.effects if entry.key in keys]
+        rows = self._by_provider[outage.provider].values()
+        failing = [entry for row in rows if (entry := facts.effects.get(row.failure.key))]
         times = [entry.first_at for entry in failing] + [at for entry in failing for _, at in entry.first_attempts]
         return max(stored_at(event), min(times, default=0))
 
@@ -186,7 +178,7 @@ class Outages:
         failure = row.failure
         if failure.reason == "unresolved" and failure.error:  # The lookup fails too.
             return failure.count
-        entry = next((each for each in self._facts.effects if each.key == failure.key), None)
+        entry = self._facts.effects.get(failure.key)
         if entry is None:
             return 1
         may_yet_succeed = failure.reason == "unresolved" or entry.phase is INTENT
@@ -202,16 +194,18 @@ class Outages:
         """Return whether an event only waits because its process ended, which says nothing about the provider."""
         facts, failure = self._facts, row.failure
         state = ledger.read_effect(facts.store, failure.key) if failure.key and not failure.error else None
-        is_running = state is not None and facts.store.owner_status(state.record.owner) is not None
-        return state is not None and cause_of(facts.store, state, is_running=is_running) == INTERRUPTED
+        return (
+            state is not None
+            and cause_of(facts.store, state, is_running=facts.is_attempting(state.record)) == INTERRUPTED
+        )
 
     def _partial_outages(self, listed: set[str | None]) -> Iterator[Outage]:
         for provider, rows in self._by_provider.items():
             if provider is None or provider in listed or self._has_ended or not self._keeps_failing(provider):
                 continue
             groups, is_cut = len(rows), self._is_cut
-            if self._stops_cursor(provider):
-                events, is_cut = self._backlog
+            if provider in self._stopping:
+                events, is_cut = self._facts.backlog
                 groups = max(len({event.stream for event in events}), groups)
             yield Outage(provider, groups, len(rows), self._count_uncertain(provider), is_lower_bound=is_cut)
 

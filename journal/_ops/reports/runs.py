@@ -68,7 +68,9 @@ def runs_of_failures(
     failed = _long_runs(_current_runs(older + recent, _is_failure), cursors, lists)
     failed = _without_interrupted(reader, failed, recent_start)
     unwanted = _long_runs(_current_runs(recent, _was_never_wanted), cursors, lists)
-    latest_errors = {name: _error_of(reader, failed[name][-1]) for name in _most_specific(failed)}
+    latest_errors = {
+        name: cause_of(reader, failed[name][-1], is_running=False) or "" for name in _most_specific(failed)
+    }
     return Runs(latest_errors, _most_specific(unwanted))
 
 
@@ -93,12 +95,6 @@ def _was_never_wanted(entry: StoredEffectEvent) -> bool:
 def _ends_run(entry: StoredEffectEvent) -> bool:
     """Return whether a record is a success, or an operator's resolution."""
     return entry.phase is ACCEPTED or entry.via is VIA_RESOLVE
-
-
-def _error_of(reader: storage.Reader, failure: ledger.State) -> str:
-    if ledger.is_continued(failure.record):  # Only the record of its attempt has the error.
-        return cause_of(reader, failure, is_running=False) or ""
-    return failure.record.error or ""
 
 
 def _long_runs(runs: dict[str, _Run], cursors: list[CursorStatus], lists: Collection[str]) -> dict[str, _Run]:

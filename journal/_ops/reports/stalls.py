@@ -15,14 +15,13 @@ from journal._base.codec.text import one_line
 from journal._base.format import records
 from journal._base.support.times import to_datetime
 from journal._engine.consumers.events import crashes
-from journal._engine.consumers.progress import delays
 from journal._engine.consumers.progress.ownership import live_owner
 from journal._engine.consumers.repairs import cursor_actions
 from journal._engine.effects import ledger
 from journal._engine.log import cursors
 from journal._engine.log.metadata import stored_at
 from journal._ops.reports import remedies
-from journal._ops.reports.cursor_advice import PAUSED_ADVICE, advice_for
+from journal._ops.reports.cursor_advice import advice_for
 from journal._ops.reports.cursor_facts import STUCK_SECONDS, WAITING_NANOSECONDS_MAX, CursorFacts
 from journal.values import Committed
 from journal.values.admin import CursorStatus
@@ -62,9 +61,15 @@ def find_stalls(facts: CursorFacts) -> Iterator[Problem]:
 
 
 def _stall(facts: CursorFacts, reason: str, event: Committed | None, **fields: Any) -> Problem:
-    summary = _SUMMARIES[reason]
-    fields = {"error": f"{summary}.", "worker": facts.worker, "advice": advice_for(facts.row.kind, reason)} | fields
-    return facts.problem(reason, summary, event, needs_operator=True, blocks_others=True, **fields)
+    """Return a problem that needs an operator. `fields` take the place of the defaults for its reason."""
+    defaults = {
+        "summary": _SUMMARIES[reason],
+        "error": f"{_SUMMARIES[reason]}.",
+        "worker": facts.worker,
+        "advice": advice_for(facts.row.kind, reason),
+        "blocks_others": True,
+    }
+    return facts.problem(reason, event=event, needs_operator=True, **defaults | fields)
 
 
 def _first_due(facts: CursorFacts) -> tuple[Committed | None, int]:
@@ -85,17 +90,10 @@ def _first_due(facts: CursorFacts) -> tuple[Committed | None, int]:
     return event, stored_at(event) if event else facts.now
 
 
-def _delay_ends_at(facts: CursorFacts) -> int:
-    """Return until when the whole cursor waits because of a `RetryAfter`, or 0. A new owner waits just as long."""
-    if facts.failure:
-        return delays.read_end(facts.store, facts.failure, facts.now) or 0
-    return facts.poll.not_before if facts.poll else 0
-
-
 def _crashing_effect(facts: CursorFacts) -> Iterator[Problem]:
     """Yield the first effect of an unread event that keeps ending the processes of a consumer."""
     store, failure = facts.store, facts.failure
-    ahead = [each for each in _own_effects(facts) if each.event_position > facts.row.cursor]
+    ahead = [each for each in facts.own_effects if each.event_position > facts.row.cursor]
     found = [each for each in ahead if crashes.is_crashing(store, each) and cursor_actions.blocks_event(store, each)]
     crash = min(found, key=attrgetter("event_position"), default=None)
     if crash is None or (event := facts.read_event(crash.event_position)) is None:
@@ -107,19 +105,19 @@ def _crashing_effect(facts: CursorFacts) -> Iterator[Problem]:
         facts,
         crashes.CRASHING,
         event,
+        summary="An effect keeps ending the consumer's process",
         error=_CRASH_ERROR,
         advice=_CRASH_ADVICE,
         key=decode_key(crash.key),
         attempts=crash.attempts,
         may_have_happened=True,
     )
-    offers = (remedies.to_show(problem.key), *remedies.to_park(facts, problem))
-    yield replace(problem, summary="An effect keeps ending the consumer's process", remedies=offers)
+    yield replace(problem, remedies=(remedies.to_show(problem.key), *remedies.to_park(facts, problem)))
 
 
 def _dying_processes(facts: CursorFacts, due: Committed | None, due_at: int) -> Iterator[Problem]:
     keeps_dying = facts.row.crashes + _has_died(facts) >= _CRASHES_MAX and facts.has_lasted(due_at)
-    if keeps_dying and facts.now >= _delay_ends_at(facts):  # During a delay, no owner can save any progress.
+    if keeps_dying and facts.now >= facts.delay_ends_at:  # During a delay, no owner can save any progress.
         yield _stall(facts, crashes.CRASHING, due)
 
 
@@ -146,7 +144,7 @@ def _hung_effect(facts: CursorFacts) -> Iterator[Problem]:
 
 def _silence(facts: CursorFacts, due: Committed | None, due_at: int) -> Iterator[Problem]:
     """Yield a problem if a running consumer has had work for an hour, and has shown no activity."""
-    active_at = max(due_at, facts.row.at, facts.row.active_at, _delay_ends_at(facts))
+    active_at = max(due_at, facts.row.at, facts.row.active_at, facts.delay_ends_at)
     is_silent = facts.has_lasted(active_at, _SILENT_NANOSECONDS)
     # Each running effect still has time, or is reported as hung.
     if is_silent and not _running_effects(facts) and not _recent_effects(facts, _SILENT_NANOSECONDS):
@@ -163,7 +161,7 @@ def _missing_process(facts: CursorFacts, due: Committed | None, due_at: int) -> 
         return
     # Once a consumer with several workers has deferred a retry, its backoff decides when it's due.
     due_at = min([due_at, *(() if waiting.deferred else queued)])
-    active_at = max(row.active_at, _delay_ends_at(facts))
+    active_at = max(row.active_at, facts.delay_ends_at)
     if _has_died(facts):  # Nothing is going to end its backoffs and waits, so they don't put off the alarm.
         due = due or facts.first
         due_at = min([due_at, *queued, *map(stored_at, filter(None, [facts.first]))])
@@ -193,8 +191,10 @@ def _endless_event(facts: CursorFacts) -> Iterator[Problem]:
         summary = "An event has been waiting behind a failure for a week"
         yield facts.problem("overdue", summary, event, needs_operator=True)
     elif facts.is_running and facts.has_stood_still_at(event):
-        problem = _stall(facts, "hung", event, error=_ENDLESS_ERROR, advice=_ENDLESS_ADVICE)
-        yield replace(problem, summary="An event has not finished in a week", blocks_others=False)
+        summary = "An event has not finished in a week"
+        yield _stall(
+            facts, "hung", event, summary=summary, error=_ENDLESS_ERROR, advice=_ENDLESS_ADVICE, blocks_others=False
+        )
 
 
 def find_pause(facts: CursorFacts) -> Iterator[Problem]:
@@ -206,20 +206,16 @@ def find_pause(facts: CursorFacts) -> Iterator[Problem]:
             needs_operator=facts.now - pause.at >= WAITING_NANOSECONDS_MAX,
             since=to_datetime(pause.at),
             blocks_others=True,
-            advice=PAUSED_ADVICE,
+            advice=advice_for(facts.row.kind, "paused"),
             remedies=(Remedy("resume", "To resume it", {"name": facts.name, "expected_position": pause.at}, "fixed"),),
         )
 
 
-def _own_effects(facts: CursorFacts) -> list[records.StoredEffectEvent]:
-    return [each for each in facts.effects if each.consumer == facts.name]
-
-
 def _running_effects(facts: CursorFacts) -> list[records.StoredEffectEvent]:
     """Return those of a consumer's effects that a live process is running."""
-    intents = [each for each in _own_effects(facts) if each.phase is records.INTENT]
+    intents = [each for each in facts.own_effects if each.phase is records.INTENT]
     if facts.row.kind in cursors.CALLED_KINDS:  # Any process may run its effects.
-        return [each for each in intents if facts.store.owner_status(each.owner)]
+        return list(filter(facts.is_attempting, intents))
     # A call of `recover` may be catching up before the consumer starts. A silent process doesn't count, because that is
     # all that PostgreSQL ever knows of a killed container.
     if not facts.is_running:
@@ -233,7 +229,7 @@ def _recent_effects(facts: CursorFacts, nanoseconds: int) -> list[records.Stored
     # One event can have effects for hours, and the consumer may be between two of them.
     recent = facts.store.read_log(max(facts.store.head() - storage.PAGE_RECORDS, 0), storage.PAGE_RECORDS)
     entries = (each.record for each in recent if isinstance(each.record, records.StoredEffectEvent))
-    own = (each for each in chain(facts.effects, entries) if each.consumer == facts.name)
+    own = (each for each in chain(facts.own_effects, entries) if each.consumer == facts.name)
     by_worker = (each for each in own if each.via is not records.VIA_RESOLVE and each.phase is not records.CLEARED)
     return [each for each in by_worker if not facts.has_lasted(each.at, nanoseconds)]
 
