@@ -47,11 +47,10 @@ def effect_choices(
     if "accepted" in objections:
         return
     state, accepted = state_of(effect), consequences["accepted"].text
-    if effect.is_found_after_failure:
-        warning = "Accept only a success. If it is the failed attempt, the effect wrongly counts as done."
-        yield Choice("as-found", "Accept the found result", f"{accepted} {warning}")
-    elif effect.is_found:
+    if effect.is_found:
         warning = "If the result belongs to another effect, this one will never run."
+        if effect.is_found_after_failure:
+            warning = "Accept only a success. If it is the failed attempt, the effect wrongly counts as done."
         yield Choice("as-found", "Accept the found result", f"{accepted} {warning}")
     by_hand = " If you want to do it by hand, record this first." if state == "failed" else ""
     yield Choice("accepted", "It happened", f"Record its result. {accepted}{by_hand}")

@@ -48,40 +48,37 @@ def form_for(status: Status, problem: Problem, remedy: Remedy) -> Form | None:
     """Return a remedy's form, or `None` if it needs a shell."""
     arguments = remedy.arguments
     choice = "resend" if arguments.get("resend") else remedy.outcome
-    form = None
     match remedy.action:
         case action if action in _VERBS:
             verb = "Release the complete streams" if action == "release" and not arguments else _VERBS[action]
-            form = Form(verb, "/remedy", {"remedy": fingerprint(status, problem, remedy)})
+            return Form(verb, "/remedy", {"remedy": fingerprint(status, problem, remedy)})
         case "describe_effect":
-            form = Form("Show", "/effect", {"key": to_json(arguments["key"])})
+            return Form("Show", "/effect", {"key": to_json(arguments["key"])})
         case "effects":
-            form = Form("List", "/effects", {"all": 1})
+            return Form("List", "/effects", {"all": 1})
         case "resolve_group" if choice or arguments.get("dry_run"):
             query = {"group": arguments["group"], "failed": 1 if arguments.get("failed") else None, "choice": choice}
-            form = Form("List" if arguments.get("dry_run") else _OUTCOMES[choice], "/effects", query)
+            return Form("List" if arguments.get("dry_run") else _OUTCOMES[choice], "/effects", query)
         case "resolve" | "resolve_group":  # Without an outcome, a group is resolved one effect at a time.
             verb = "Resolve the first of" if "group" in arguments and problem.count > 1 else _OUTCOMES[choice]
-            form = Form(verb, "/effect", {"key": to_json(arguments.get("key", problem.key)), "choice": choice})
-        case "dismiss_stream" | "resend_stream":
-            action = remedy.action.replace("_", "-")
-            query = {"name": arguments["name"], "stream": arguments["stream"], "action": action}
-            form = Form(action.removesuffix("-stream").capitalize(), "/repair", query)
+            return Form(verb, "/effect", {"key": to_json(arguments.get("key", problem.key)), "choice": choice})
+        case "dismiss_stream":
+            query = {"name": arguments["name"], "stream": arguments["stream"], "action": "dismiss-stream"}
+            return Form("Dismiss", "/repair", query)
         case "move_cursor":
             verb, to = ("Delete", "delete") if arguments["to"] is None else ("Move", arguments["to"])
             query = {"name": arguments["name"], "to": to, "force": arguments.get("force")}
-            form = Form(f"{verb} the cursor of", "/cursor", query)
+            return Form(f"{verb} the cursor of", "/cursor", query)
         case "confirm_restored" if arguments.get("pass_logged"):
-            form = Form("Pass the logged successes", "/restore", {})
-    return form
+            return Form("Pass the logged successes", "/restore", {})
+    return None
 
 
 def guide_for(problem: Problem) -> tuple[str, str] | None:
-    """Return the title and the path of the page that explains a problem's remedies at length, if there is one."""
-    actions = {remedy.action for remedy in problem.remedies}
-    if "confirm_restored" in actions:
+    """Return the title and the path of the page that has further forms for a problem, if there is one."""
+    if any(remedy.action == "confirm_restored" for remedy in problem.remedies):
         return "Review the restore", "/restore"
-    return ("Review the holds", "/holds") if "release" in actions else None
+    return ("Release by name", "/holds") if problem.reason == "held" else None
 
 
 def fingerprint(status: Status, problem: Problem, remedy: Remedy) -> str:

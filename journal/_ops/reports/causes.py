@@ -88,13 +88,7 @@ def was_resent(reader: Reader, state: StoredRow[StoredEffectEvent]) -> bool:
 
 
 def error_before(reader: Reader, state: StoredRow[StoredEffectEvent]) -> str | None:
-    """Return the error in an effect's previous record, if there is one."""
-    previous = superseded(state.position, state.record)
-    return getattr(reader.read_records([previous])[0].record, "error", None) if previous else None
-
-
-def error_before_retry(reader: Reader, state: StoredRow[StoredEffectEvent]) -> str | None:
-    """Return the error of the attempt before a retry, which a lookup's "not performed" may have followed."""
+    """Return the error in an effect's previous record, or in the one before a lookup's "not performed"."""
     previous = superseded(state.position, state.record)
     if not previous:
         return None

@@ -61,6 +61,7 @@ class Forecast:
         if not isinstance(outcome, NotPerformed):
             return Consequence("It will not be sent.")
 
+        warning = _LOGGED_WARNING if has_logged_success(self._store, effect) else _DUPLICATE_WARNING
         event = consumed_event(self._store, effect.record.key, self._indexes)
         if event is None and effect.blocks_event:
             is_sent, when = True, "by the next recover() that starts before its event, so do not compact that event"
@@ -69,7 +70,7 @@ class Forecast:
         elif event.state == "gone":
             return Consequence(f"It will not be sent unless {_SHARED_KEY}. {GONE_ADVICE}")
         elif event.is_row and event.later_events:
-            return Consequence(f"{_OUTDATED_ROW} {self._warning(effect)}")
+            return Consequence(f"{_OUTDATED_ROW} {warning}")
         elif event.is_orphan:
             is_sent, when = False, "unless your code returns its key again, but a new key that replaces it can be"
         else:
@@ -77,13 +78,10 @@ class Forecast:
         text = f"It {'will' if is_sent else 'will not'} be sent {when}."
         if effect.record.gave_up == UNWANTED:
             text += f" {_CONDITION_NOTICE}"
-        text += f" {self._warning(effect)}"
+        text += f" {warning}"
         if event is not None and event.later_events:
             text += f" {LATER_EVENTS_WARNING}"
         return Consequence(text, is_sent)
-
-    def _warning(self, effect: EffectDetail) -> str:
-        return _LOGGED_WARNING if has_logged_success(self._store, effect) else _DUPLICATE_WARNING
 
     def _for_consumer(self, event: ConsumedEvent, stream: str | None, *, resend: bool) -> tuple[bool, str]:
         if event.state not in ("unread", "queued") and not resend:

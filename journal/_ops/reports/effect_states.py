@@ -83,6 +83,13 @@ CONTINUED_ADVICE: Final = (
 UNHANDLED_STATES: Final = ("failed-permanently", "failed-permanently-in-doubt", "compensation-failed")
 """The states of the permanent failures that an operator can resend."""
 
+_IN_DOUBT: Final = {
+    "failed": "failed-in-doubt",
+    "failed-permanently": "failed-permanently-in-doubt",
+    "compensation-failed": "failed-permanently-in-doubt",
+    "unwanted": "failed-permanently-in-doubt",
+}
+"""The state of a failure that may have happened after all, and so must not be resent without a check."""
 _BY_PHASE: Final = {"intent": "started", "released": "interrupted"}
 _BY_REASON: Final = {
     ("uncertain", "result-lost"): "result-lost",
@@ -119,13 +126,7 @@ def idle_state(record: EffectRecord, *, is_found: bool, may_have_happened: bool)
     state = recorded_state(asdict(record), is_found=is_found)
     if (state, record.via) == ("uncertain", "resolve"):
         return "undetermined"
-    if state == "unwanted" and may_have_happened:
-        return "failed-permanently-in-doubt"
-    if state in ("failed", "failed-permanently") and may_have_happened:
-        return f"{state}-in-doubt"
-    if state == "compensation-failed" and may_have_happened:  # It must not be resent without a check.
-        return "failed-permanently-in-doubt"
-    return state
+    return _IN_DOUBT.get(state, state) if may_have_happened else state
 
 
 def recorded_state(fields: Mapping[str, Any], *, is_found: bool = False) -> str:

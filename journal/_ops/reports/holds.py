@@ -1,15 +1,10 @@
-"""What a restore holds, and what an operator should do about it."""
+"""How each thing that a restore has lost is shown, and what an operator should do about it."""
 
 from __future__ import annotations
 
-from itertools import islice
-from typing import Final, NamedTuple
+from typing import Final
 
-from journal._base import storage
 from journal._base.codec.text import format_key
-from journal._base.format.tables import LOST_WORK, identity_key
-from journal._engine.log.streams import read_epochs
-from journal._ops.reports.depth import THOROUGH
 from journal._ops.restore import lost_work
 
 Loss = dict[str, str | int]
@@ -64,39 +59,9 @@ _ADVICE: Final = {
 """What to do about each kind of loss, or each state of a request that has come back differently."""
 
 
-class LackingList(NamedTuple):
-    """The oldest losses that are not back. If `is_cut` is set, there may be more."""
-
-    losses: list[Loss]
-    is_cut: bool
-
-
-def list_lacking(store: storage.Store, limit: int | None, checked_max: int | None = THOROUGH.losses) -> LackingList:
-    """Return what the held streams and consumers still lack, among the first `checked_max` losses."""
-    checked = islice(lost_work.read_all(store), checked_max)
-    lacking = lost_work.describe_lacking(store, checked)
-    losses = list(islice(lacking, limit))
-    has_unchecked = checked_max is not None and store.count(LOST_WORK) > checked_max
-    return LackingList(losses, is_cut=has_unchecked or next(lacking, None) is not None)
-
-
-def complete_streams(store: storage.Store, lacking: LackingList) -> list[str]:
-    """Return the held streams that lack nothing, or none if the list of what is lacking is cut."""
-    if lacking.is_cut:
-        return []
-    held = {loss.name for loss in lost_work.read_all(store) if loss.subject == "stream"}
-    incomplete = {loss["name"] for loss in lacking.losses if loss["subject"] == "stream"}
-    return sorted(name for name in held if name not in incomplete)
-
-
 def advice_for(loss: Loss) -> str:
     """Return what to do about a loss."""
     return _ADVICE.get(str(loss["state"])) or _ADVICE[str(loss["kind"])]
-
-
-def describe_kind(loss: Loss) -> str:
-    """Return the kind of a loss, with the consumer if it is an action on one of that consumer's events."""
-    return f"{loss['kind']} for {loss['consumer']}" if loss["kind"] in _ACTIONS_ON_EVENTS else str(loss["kind"])
 
 
 def row_of(loss: Loss) -> dict[str, object]:
@@ -104,16 +69,8 @@ def row_of(loss: Loss) -> dict[str, object]:
     name = format_key(str(loss["name"]))
     return {
         "held": name if loss["subject"] == "stream" else f"{name} (consumer)",
-        "lost": describe_kind(loss),
+        "lost": f"{loss['kind']} for {loss['consumer']}" if loss["kind"] in _ACTIONS_ON_EVENTS else loss["kind"],
         "op_id": loss["op_id"],
         "sequence": loss["sequence"] or "",
         "state": loss["state"],
     }
-
-
-def current_position(reader: storage.Reader, loss: Loss) -> int | None:
-    """Return the position that the event of a lost action has now, or `None` if the journal lacks that event."""
-    stream = str(loss["name"])
-    epoch = read_epochs(reader, {stream})[stream]
-    (event,) = reader.get([identity_key(stream, epoch.number, str(loss["op_id"]))])
-    return None if event is None else event.position

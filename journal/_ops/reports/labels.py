@@ -137,6 +137,12 @@ def _label_of(event: OperationRecord) -> str | None:
     return f"{format_key(name)} {event.op_id!r}"
 
 
+def join_first(names: list[str], limit: int | None) -> str:
+    """Join the first `limit` names with commas, and count the others."""
+    listed = ", ".join(names[:limit])
+    return f"{listed}, and {len(names) - limit:,} more" if limit and len(names) > limit else listed
+
+
 def read_event(reader: Reader, position: int | None) -> OperationRecord | None:
     """Return the event at a position, or `None` if there is none or it cannot be read."""
     try:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final, Literal
 
 from journal._base.codec.text import format_count, format_key, format_second
+from journal._ops.reports.labels import join_first
 from journal.values.admin import CursorMove, StreamChange
 
 STARTS_ANEW: Final = (
@@ -32,17 +33,8 @@ def format_stream_change(change: StreamChange, *, is_resend: bool, out_of_order:
     outcome = _describe_outcome(change, is_resend=is_resend, out_of_order=out_of_order)
     if not any(change.types):  # No event has a type.
         return outcome
-    return f"{outcome} Event types: {_list_types(change.types)}."
-
-
-def _list_types(types: dict[str, int]) -> str:
-    listed = []
-    for name, count in list(types.items())[:_TYPES_MAX]:
-        label = format_key(name) or "no type"
-        listed.append(f"{label} ({count:,})")
-    if len(types) > _TYPES_MAX:
-        listed.append(f"and {len(types) - _TYPES_MAX:,} more")
-    return ", ".join(listed)
+    types = [f"{format_key(name) or 'no type'} ({count:,})" for name, count in change.types.items()]
+    return f"{outcome} Event types: {join_first(types, _TYPES_MAX)}."
 
 
 def _describe_outcome(change: StreamChange, *, is_resend: bool, out_of_order: bool) -> str:

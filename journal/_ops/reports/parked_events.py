@@ -13,7 +13,7 @@ from journal._base.codec.text import one_line, truncate
 from journal._base.support.times import to_datetime
 from journal._engine.log.cursors import keeps_going
 from journal._ops.reports import remedies
-from journal._ops.reports.action_lists import action_of, needs_operator
+from journal._ops.reports.action_lists import action_of, needs_operator, unfinished_repairs
 from journal._ops.reports.cursor_advice import join_paragraphs
 from journal._ops.reports.cursor_facts import WAITING_NANOSECONDS_MAX, CursorFacts
 from journal._ops.reports.labels import kind_label
@@ -76,7 +76,7 @@ def find_parked(facts: CursorFacts, parked: tuple[CursorAction, ...]) -> Iterato
 
 def _for_all(name: str, parked: tuple[CursorAction, ...]) -> Iterator[Remedy]:
     """Offer to finish all the repairs that wait for an operator at once, if there are several."""
-    covered = [last for last in parked if needs_operator(last) or last.waits_for]
+    covered = unfinished_repairs(parked, dismiss=True)
     if len(covered) > 1 and any(map(needs_operator, parked)):
         subject = f"{len(covered):,} events of consumer {name!r}"
         kinds = sorted({kind_label(last.key) for last in covered if last.key})

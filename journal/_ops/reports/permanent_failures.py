@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections import defaultdict
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from operator import attrgetter
 from typing import Final, Literal, NamedTuple
@@ -21,7 +21,6 @@ from journal._engine.log.cursors import ROWS_KIND
 from journal._engine.log.streams import read_stream
 from journal._ops import checks
 from journal.errors import CorruptRecordError, Key
-from journal.values import EffectEvent
 
 REPLAY_WARNING: Final = (
     "A retry sends the same idempotency key, so a provider that stores failures repeats them until the key expires."
@@ -76,19 +75,19 @@ class Failures(NamedTuple):
     of_consumers: list[ledger.State]
     in_doubt: list[ledger.State]
 
-    def all_of(self, consumer: str) -> list[EffectEvent]:
-        """Return one consumer's failures, including those in doubt."""
-        own = [state for state in self.of_consumers + self.in_doubt if state.record.consumer == consumer]
-        return [ledger.event_of(state) for state in sorted(own, key=attrgetter("position"), reverse=True)]
 
-    def without(self, consumers: Container[str]) -> Failures:
-        """Leave out the failures of some consumers."""
-        return Failures(*([state for state in states if state.record.consumer not in consumers] for states in self))
+def find_failures(
+    reader: storage.Reader,
+    indexes: cursor_actions.Indexes,
+    failed_max: int | None = None,
+    includes: Callable[[str], bool] = lambda _: True,
+) -> Failures:
+    """Search the first `failed_max` failed effects, of the consumers whose names `includes` accepts.
 
-
-def find_failures(reader: storage.Reader, indexes: cursor_actions.Indexes, failed_max: int | None = None) -> Failures:
-    """Search the first `failed_max` failed effects. They can be many, so `Admin.status` leaves them out."""
-    unhandled = [state for state in _scan(reader, failed_max) if ledger.is_unhandled(state.record)]
+    They can be many, so `Admin.status` leaves them out.
+    """
+    failed = _scan(reader, failed_max)
+    unhandled = [state for state in failed if ledger.is_unhandled(state.record) and includes(state.record.consumer)]
     unhandled.sort(key=attrgetter("position"), reverse=True)
     listed = {state.position for state, _ in _with_open_events(reader, indexes, unhandled)}
     kept = [state for state in unhandled if state.position in listed or not state.record.consumer]

@@ -45,9 +45,8 @@ def for_failure(
     `widespread` has the providers that fail for several streams.
     """
     if holders and can_release(facts.store):
-        for name, subject in holders:
-            purpose = f"If you can't wait for what {{subject}} has lost, release it now. {RELEASE_WARNING}"
-            yield Remedy("release", purpose.removesuffix("."), {f"{subject}s": [name]}, "checked")
+        purpose = f"If you can't wait for what {{subject}} has lost, release it now. {RELEASE_WARNING}"
+        yield from (to_release(name, kind, purpose.removesuffix(".")) for name, kind in holders)
     yield from _for_effect(facts, failed)
     # The outage has one retry for all of its events. Parking one of them would only bring the next into the report.
     # An operator who kept following that advice would drop the work of one customer after another, including their
@@ -62,6 +61,11 @@ def for_failure(
 def can_release(reader: Reader) -> bool:
     """Return whether a release would be accepted."""
     return _is_accepted(partial(require_confirmation, reader))
+
+
+def to_release(name: object, kind: object, purpose: str) -> Remedy:
+    """Offer to release a "stream" or a "consumer" by its name."""
+    return Remedy("release", purpose, {f"{kind}s": [name]}, "checked")
 
 
 def _for_effect(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:
@@ -111,7 +115,7 @@ def to_resolve(state: ledger.State, outcome: Any, purpose: str) -> Remedy:
 def to_retire(owner: str) -> Remedy:
     """Offer to retire a process that no longer responds."""
     purpose = "Once you are sure that {subject} has ended"
-    return Remedy("retire_owner", purpose, {"owner": owner}, "its process has ended", subject=f"process {owner}")
+    return Remedy("retire_owner", purpose, {"owner": owner}, subject=f"process {owner}")
 
 
 def to_revive(facts: CursorFacts, name: str, position: int, purpose: str) -> Iterator[Remedy]:

@@ -70,7 +70,7 @@ def command_for(remedy: Remedy, location: str) -> str:
     if remedy.outcome:
         words.append(_outcome_options(remedy))
     asks_for_reason = remedy.action == "resolve" and remedy.outcome is None
-    if remedy.reason and not asks_for_reason and remedy.action != "retire_owner":  # That command doesn't take one.
+    if remedy.reason and not asks_for_reason:
         words += ["--reason", shlex.quote(remedy.reason)]
     return " ".join(words)
 

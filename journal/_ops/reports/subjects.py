@@ -131,7 +131,8 @@ def _read_progress(reader: Reader, target: _Target, event: OperationRecord) -> s
     """Say at which effect an event has stopped, and what is done. For a row or a saga, that covers its whole stream."""
     own = related = [target.position]
     if labels.work_label(event):
-        related = [each.position for each in reading.envelopes(reader, event.stream, 0)][-_RELATED_MAX:]
+        after = reader.last_operation(event.stream, reader.head(), _RELATED_MAX)
+        related = [each.position for each in reading.envelopes(reader, event.stream, after)]
 
     def read(table: bytes, positions: list[int]) -> list[StoredEffectEvent]:
         spans = read_together(reader, *(partial(_read_some, table, target.consumer, each) for each in positions))

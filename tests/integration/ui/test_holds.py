@@ -39,12 +39,13 @@ def test_holds_are_listed_and_released(restored: Journal) -> None:
         page = client.get("holds").text
         assert "Resubmit each missing" in page
         assert "mails" in page
+        assert "Release the complete streams" in page
         assert "<img" not in page
 
         releases = [
-            form(restored, "release-complete"),
-            form(restored, "release-stream", name=HOSTILE),
-            form(restored, "release-consumer", name="mails"),
+            form(restored, "streams", name="ann"),
+            form(restored, "streams", name=HOSTILE),
+            form(restored, "consumers", name="mails"),
         ]
         for release in releases:
             page = client.post("holds", data=release, follow_redirects=True).text
@@ -66,7 +67,7 @@ def test_rejected_release_changes_nothing(
     restored: Journal, fields: dict[str, str], allow_writes: bool, code: int, message: str
 ) -> None:
     with mounted(restored, allow_writes=allow_writes) as client:
-        response = client.post("holds", data=form(restored, "release-stream", **fields))
+        response = client.post("holds", data=form(restored, "streams", **fields))
 
     assert (response.status_code, message in response.text) == (code, True)
     assert restored.admin.status().held_streams == 3

@@ -61,16 +61,15 @@ def _describe_permanent(survey: Survey) -> Iterator[Problem]:
     is_complete = survey.depth.listed is None
     # A script's rejection raises an alarm, so it must be found however many dismissed ones come before it.
     searched = None if is_complete or survey.scripts else survey.depth.failed or failures_max(survey.store)
-    found = find_failures(survey.store, survey.indexes, searched).without(survey.lists)
+    found = find_failures(survey.store, survey.indexes, searched, lambda name: name not in survey.lists)
     is_cut = searched is not None and any(found) and _has_more_failures(survey, searched)
 
     limit = None if is_complete else _LISTED_MAX
     in_doubt = found.in_doubt[:limit]
     yield from (_describe_in_doubt(survey, state) for state in in_doubt)
-    noun = "failures in doubt"
     rest = found.in_doubt[len(in_doubt) :]
     is_urgent = any(state.record.consumer in survey.scripts for state in rest)
-    yield from unlisted("failed-in-doubt", len(rest), noun, needs_operator=is_urgent)
+    yield from unlisted("failed-in-doubt", len(rest), "failures in doubt", needs_operator=is_urgent)
 
     by_consumer = defaultdict(list)
     listed = {state.position for state in survey.uncertain}  # Failed compensations have their own problem.

@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from itertools import islice
 from typing import Final
 
 from journal._base.codec.keys import decode_key, keys_with_text
 from journal._base.codec.text import format_key, format_second
+from journal._base.format.tables import LOST_WORK, identity_key
 from journal._engine.consumers.progress import deferred
 from journal._engine.consumers.repairs import cursor_actions
 from journal._engine.log.cursors import read_row
 from journal._engine.log.outbox import count_awaiting_release
+from journal._engine.log.streams import read_epoch
 from journal._ops.reports import holds, missing_effects
-from journal._ops.reports.holds import LackingList, Loss
+from journal._ops.reports.holds import Loss
 from journal._ops.reports.journal_problems.survey import Survey, omitted
-from journal._ops.reports.remedies import CHECKED, can_release
+from journal._ops.reports.labels import join_first
+from journal._ops.reports.remedies import CHECKED, can_release, to_release
 from journal._ops.reports.restore_steps import RESTORE_STEPS
+from journal._ops.restore import lost_work
 from journal._ops.retention.history import read_outcomes
 from journal.values.problems import Problem, Remedy
 
@@ -72,37 +76,46 @@ def collect(survey: Survey) -> Iterator[Problem]:
 
 
 def _describe_holds(survey: Survey) -> Problem:
-    lacking = holds.list_lacking(survey.store, survey.depth.listed, survey.depth.losses)
-    remedies = [remedy for loss in lacking.losses for remedy in _repeat(survey, loss)]
-    if can_release(survey.store):
-        incomplete = {(loss["name"], loss["subject"]) for loss in lacking.losses}
+    store, depth = survey.store, survey.depth
+    lacking = lost_work.describe_lacking(store, islice(lost_work.read_all(store), depth.losses))
+    losses = list(islice(lacking, depth.listed))
+    has_unchecked = depth.losses is not None and store.count(LOST_WORK) > depth.losses
+    is_cut = has_unchecked or next(lacking, None) is not None
+    incomplete = {(loss["name"], loss["subject"]) for loss in losses}
+
+    remedies = [remedy for loss in losses for remedy in _repeat(survey, loss)]
+    if can_release(store):
         if len(incomplete) < survey.facts.held_streams:
             remedies.append(_RELEASE_COMPLETE)
-        remedies += [_release(loss) for loss in lacking.losses if loss["state"] != "missing"]
+        purpose = "Once you have dealt with what it has lost, release {subject}"
+        remedies += [
+            to_release(loss["name"], loss["subject"], purpose) for loss in losses if loss["state"] != "missing"
+        ]
     return Problem(
         "held",
         f"Held after the restore ({survey.facts.held_streams:,})",
         True,
         survey.facts.held_streams,
-        rows=tuple(map(holds.row_of, lacking.losses)),
-        advice="\n".join(_advise_on_holds(survey, lacking)),
+        rows=tuple(map(holds.row_of, losses)),
+        advice="\n".join(_advise_on_holds(survey, losses, incomplete, is_cut=is_cut)),
         remedies=tuple({repr(remedy): remedy for remedy in remedies}.values()),  # Several losses can need one action.
     )
 
 
-def _advise_on_holds(survey: Survey, lacking: LackingList) -> Iterator[str]:
-    losses, is_cut = lacking
+def _advise_on_holds(
+    survey: Survey, losses: list[Loss], incomplete: Container[object], *, is_cut: bool
+) -> Iterator[str]:
     if is_cut and losses:
         yield "Only the oldest losses are listed. `journal status --full` shows all that is still lost."
     elif is_cut:
         yield f"The oldest {survey.depth.losses:,} lost requests are back. `journal status --full` checks the others."
-    elif not losses:
-        yield "All lost requests are back."
-    if complete := holds.complete_streams(survey.store, lacking):
-        names = [format_key(name) for name in complete[: survey.depth.listed]]
-        if len(names) < len(complete):
-            names.append(f"and {len(complete) - len(names):,} more")
-        yield f"These streams have all their lost requests back, and only wait for their release: {', '.join(names)}"
+    else:
+        if not losses:
+            yield "All lost requests are back."
+        held = {loss.name for loss in lost_work.read_all(survey.store) if loss.subject == "stream"}
+        if complete := [format_key(name) for name in sorted(held) if (name, "stream") not in incomplete]:
+            names = join_first(complete, survey.depth.listed)
+            yield f"These streams have all their lost requests back, and only wait for their release: {names}"
     yield from dict.fromkeys(map(holds.advice_for, losses))
     if waiting := count_awaiting_release(survey.store):
         yield f"Enqueued events that will be appended when their streams are released: {waiting:,}."
@@ -112,11 +125,6 @@ def _advise_on_holds(survey: Survey, lacking: LackingList) -> Iterator[str]:
             "name to `journal store release`, or --give-up for all such streams. "
             "Their effects and timers then run, even if a lost request had cancelled them."
         )
-
-
-def _release(loss: Loss) -> Remedy:
-    names = {"consumers" if loss["subject"] == "consumer" else "streams": [loss["name"]]}
-    return Remedy("release", "Once you have dealt with what it has lost, release {subject}", names, "checked")
 
 
 def _repeat(survey: Survey, loss: Loss) -> Iterator[Remedy]:
@@ -150,11 +158,13 @@ def _has_records(survey: Survey, key: bytes) -> bool:
 
 def _set_aside_again(survey: Survey, loss: Loss) -> Iterator[Remedy]:
     """Yield the actions that are still needed to park or dismiss an event again."""
-    name = str(loss["consumer"])
-    position = holds.current_position(survey.store, loss)
+    name, stream = str(loss["consumer"]), str(loss["name"])
+    # A resubmitted event has another position than in the old logs.
+    (event,) = survey.store.get([identity_key(stream, read_epoch(survey.store, stream).number, str(loss["op_id"]))])
     row = read_row(survey.store, name)
-    if position is None or row is None:
+    if event is None or row is None:
         return
+    position = event.position
     index = cursor_actions.read_index(survey.store, name, survey.indexes)
     is_passed = position in index.passed or deferred.has_passed(survey.store, name, row, position)
     is_dismissed = position in index.passed and position not in index.parked
