@@ -17,7 +17,7 @@ from journal._base.format import records
 from journal._base.format.tables import CURSORS
 from journal._base.primitives.rows import rehearse
 from journal._base.support.redaction import split_error
-from journal._base.support.times import to_due_datetime, to_nanoseconds
+from journal._base.support.times import to_due_datetime
 from journal._engine.consumers.progress import delays
 from journal._engine.consumers.progress.ownership import live_owner
 from journal._engine.effects import ledger
@@ -74,9 +74,10 @@ def _describe(
     is_in_doubt = problem.position in facts.in_doubt or ledger.is_open(state)
     problem = replace(problem, attempts=failure.count, may_have_happened=is_in_doubt)
     problem = with_cause(facts, problem, failure, state)
-    # A stopped worker doesn't use up its attempts, and a restart won't fix its code.
+    # A stopped worker doesn't use up its attempts. The time counts from its stop or from the try that it has missed,
+    # because an ordinary restart must not raise the alarm.
     is_abandoned = problem.reason == "error" and facts.has_retry_loop and not facts.is_running
-    if is_abandoned and problem.since and facts.has_lasted(to_nanoseconds(problem.since)):
+    if is_abandoned and facts.has_lasted(facts.row.active_at):
         problem = replace(problem, needs_operator=True)
     return FailedEvent(problem, state, delays.read_end(facts.store, failure, facts.now), row)
 

@@ -129,13 +129,15 @@ def test_exception_of_a_stopped_worker_needs_an_operator_and_promises_no_try(
     j: Journal, clock: ManualClock, concurrency: int
 ) -> None:
     order(j, "ann")
+    clock.advance(HOUR)
     with j.consumer("payouts", intents=lambda _: 1 / 0, start="beginning", retry=PATIENT, concurrency=concurrency):
         wait_until(lambda: j.admin.consumers()[0].error)
-    clock.advance(360)
+    assert not j.admin.status().needs_operator  # It may only be restarting.
+    clock.advance(48 * HOUR)
 
-    problem = j.admin.status().problems[0]
+    (problem,) = (each for each in j.admin.status().problems if each.reason == "error")
 
-    assert (problem.reason, problem.needs_operator, problem.retry_at) == ("error", True, None)
+    assert (problem.needs_operator, problem.retry_at) == (True, None)
 
 
 @pytest.mark.parametrize("streams", [["ann"], ["ann", "bob", "cyd"]])
@@ -163,7 +165,10 @@ def test_headline_ends_a_long_error_between_two_words(j: Journal, clock: ManualC
 
 
 def test_saga_that_cron_runs_is_not_reported_as_stopped_while_it_polls(clock: ManualClock) -> None:
-    steps = [Step("charge", lambda _: "receipt", idempotent="forever", undo=None), Wait("approval", timeout=None, poll=lambda _: None)]
+    steps = [
+        Step("charge", lambda _: "receipt", idempotent="forever", undo=None),
+        Wait("approval", timeout=None, poll=lambda _: None),
+    ]
     orders = Saga("order", int, steps)
     with journal.open(":memory:", clock=clock, state=orders.reducer) as j:
         orders.start(j, "1", 5)

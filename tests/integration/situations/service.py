@@ -20,7 +20,7 @@ from journal.testing import ManualClock
 from recovery.scheduling.breaker import Breaker
 from tests.integration.situations import troubles
 from tests.integration.situations.browser import Browser
-from tests.integration.situations.troubles import DAY, HOUR, Trouble
+from tests.integration.situations.troubles import HOUR, Trouble
 from tests.support import postgres, rows
 from tests.support.cli import json_logger
 from tests.support.operators import BY
@@ -58,7 +58,7 @@ class Service:
 
     Attributes:
         stop: Where the last call of `recover` has stopped.
-        is_patient: Whether a consumer has attempts left after a failure. Set it before the first event.
+        retry: The policy of its worker. Set it before the first event.
     """
 
     def __init__(self, folder: Path, location: Any, runner: Runner) -> None:
@@ -67,7 +67,7 @@ class Service:
         self.runner = runner
         self.clock = ManualClock()
         self.stop: Stop | None = None
-        self.is_patient = False
+        self.retry = Retry(stuck_after=1, initial=HOUR)
         self._troubles: dict[str, Trouble] = {}
         self._removed: set[str] = set()
         self._calls = contextlib.ExitStack()
@@ -131,12 +131,9 @@ class Service:
             with contextlib.suppress(KeyError):
                 self.stop = self.j.recover(NAME, **self._options(), **options).stopped
         elif self._worker is None:
-            retry = (
-                Retry(stuck_after=1_000, initial=365 * DAY) if self.is_patient else Retry(stuck_after=1, initial=HOUR)
-            )
             own = {"apply": self._apply, "checkpoint": int} if self.runner is PROJECTION else self._options()
             self._worker = contextlib.ExitStack()
-            self._worker.enter_context(getattr(self.j, self.runner.method)(NAME, retry=retry, **own))
+            self._worker.enter_context(getattr(self.j, self.runner.method)(NAME, retry=self.retry, **own))
             wait_until(lambda: (row := read_row(self.j._store, NAME)) and row.owner)
 
     def stop_worker(self) -> None:

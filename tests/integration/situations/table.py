@@ -8,7 +8,7 @@ from functools import partial
 from operator import methodcaller as step
 from typing import Any, Literal
 
-from journal import Committed, Intent
+from journal import Committed, Intent, Retry
 from journal.values.rows import REMEDIES
 from tests.integration.situations import lists, troubles as t
 from tests.integration.situations.orders import Provider
@@ -97,8 +97,9 @@ RESTORE = [step("back_up"), step("restore")]
 UNCONFIRMED = Cause("unconfirmed-restore", consumer=None)
 
 
-def patiently(service: Service) -> None:
-    service.is_patient = True
+def patiently(service: Service, backoff: int = 365 * t.DAY) -> None:
+    """Leave the worker some attempts after a failure."""
+    service.retry = Retry(stuck_after=1_000, initial=backoff)
 
 
 def fail(*troubles: Trouble) -> Step:
@@ -270,7 +271,8 @@ def kill_worker(trouble: Trouble, service: Service) -> None:
             worker.run("from tests.integration.situations.service import *")
             runner = "CONCURRENT" if service.runner is CONCURRENT else "SINGLE"
             worker.run(f"service = Service(Path({str(killed)!r}), {str(killed / 'journal')!r}, {runner})")
-            worker.run(f"service.is_patient = True; service.fail(troubles.{trouble.name.upper()})")
+            worker.run("service.retry = Retry(stuck_after=1_000, initial=365 * DAY)")
+            worker.run(f"service.fail(troubles.{trouble.name.upper()})")
     shutil.copytree(killed / "journal", service.location, dirs_exist_ok=True)
     service.open()
 
@@ -383,8 +385,9 @@ def dead_workers() -> Iterator[Situation]:
         yield row("an uncertain effect and no process", steps=[fail(t.UNCERTAIN), *dead], causes=causes, offers=(PARK,))
         steps, causes = [fail(t.FAILED), step("park"), *dead], [Cause("parked"), Cause("unattended")]
         yield row("a parked event and no process", steps=steps, causes=causes, offers=(RETRY, DISMISS))
-        steps, causes = [patiently, fail(t.BUG), STOP, SIX_MINUTES], [*blocked_by(t.BUG), Cause("stopped")]
-        yield row("a bug and a stopped worker", steps=steps, causes=causes)
+        steps = [partial(patiently, backoff=t.HOUR), fail(t.BUG), STOP, AFTER_THE_BACKOFF]
+        causes = [*blocked_by(t.BUG), Cause("unattended")]
+        yield row("a bug and a stopped worker", steps=steps, causes=causes, has_one_due_event=True)
 
 
 def scripts() -> Iterator[Situation]:
