@@ -53,7 +53,10 @@ def _describe_outcome(change: StreamChange, *, is_resend: bool, out_of_order: bo
         )
 
     events = format_count(change.events, "event")
-    text = f"This dismisses {events} of the stream. You can resend them until they are deleted."
+    text = (
+        f"This dismisses {events} of the stream. That drops their remaining effects, including any undo. "
+        "You can resend them until they are deleted."
+    )
     if is_resend:
         text = (
             f"This resends {events} of the stream, in order. That covers every parked, dismissed or permanently "

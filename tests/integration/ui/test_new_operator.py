@@ -122,7 +122,7 @@ def test_twelve_leftovers_of_a_list_are_cleared_and_each_row_is_paid_once(page: 
                 choose(page, f"Allow a resend of {effect} for row '{name}'")
                 confirm(page, "Record outcome")
         for name in ("gus", "hal"):
-            choose(page, f"Dismiss row '{name}'", warning="drops its remaining effects, starting with pay")
+            choose(page, f"Dismiss row '{name}'", warning=f"Stopped at effect pay for row '{name}'")
             confirm(page, f"Dismiss the waiting events of {name}")
         for name, effect in (("ivy", "pay"), ("jon", "mail")):
             choose(page, f"Retry row '{name}'", warning=f"runs its remaining effects, starting with {effect}")
