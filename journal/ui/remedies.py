@@ -85,7 +85,9 @@ def fingerprint(status: Status, problem: Problem, remedy: Remedy) -> str:
     """Identify a remedy and the state in which it was offered, so that a form of an old page is rejected."""
     parked = [(each.position, each.at) for each in parked_events(status, remedy)]
     # A remedy without arguments applies to all that its problem counts, which must not have grown.
-    state = (remedy.action, remedy.arguments or problem.count, parked)
+    scope = remedy.arguments or problem.count
+    # The retry of a whole consumer has the same arguments, whichever event or provider it was offered for.
+    state = (remedy.action, scope, remedy.position, remedy.subject, remedy.outcome, problem.provider, parked)
     return hashlib.sha256(msgspec.json.encode(state)).hexdigest()[:32]
 
 

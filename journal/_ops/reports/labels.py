@@ -70,8 +70,6 @@ def event_label(reader: Reader, position: int | None) -> str | None:
 
 def effect_label(reader: Reader, key: StoredKey) -> str:
     """Return what an effect does, and for which event in which stream, as far as that is known."""
-    if _is_of_saga(key):
-        return f"{action_label(key, None)} {_SAGA_ACTIONS[str(key[1])][1]} {format_key(str(key[0]))}"
     event = None
     with contextlib.suppress(JournalError):  # A report on a damaged journal must still be shown.
         encoded = encode_key(key)
@@ -81,6 +79,8 @@ def effect_label(reader: Reader, key: StoredKey) -> str:
     action = action_label(key, event)
     if event is None:
         return action
+    if _is_of_saga(key, event):
+        return f"{action} {_SAGA_ACTIONS[str(key[1])][1]} {format_key(event.stream)}"
     place = f"row {event.stream!r}" if is_row(event) else f"{event_name(event)} in {format_key(event.stream)}"
     return f"{action} for {place}"
 
@@ -106,17 +106,25 @@ def work_label(event: OperationRecord) -> str | None:
 
 def kind_label(key: StoredKey) -> str:
     """Return what an effect has in common with those of other events, such as "charge"."""
-    return action_label(key, None) if _is_of_saga(key) else format_key(names_in(key)[-1])
+    return _step_label(key) if _names_step(key) else format_key(names_in(key)[-1])
 
 
-def _is_of_saga(key: StoredKey) -> bool:
+def _is_of_saga(key: StoredKey, event: OperationRecord) -> bool:
+    return _names_step(key) and work_label(event) == f"saga {format_key(str(key[0]))}"
+
+
+def _step_label(key: StoredKey) -> str:
+    return f"{_SAGA_ACTIONS[str(key[1])][0]} {key[2]!r}"
+
+
+def _names_step(key: StoredKey) -> bool:
     return isinstance(key, tuple) and len(key) == 3 and key[1] in _SAGA_ACTIONS and "/" in str(key[0])
 
 
 def action_label(key: StoredKey, event: OperationRecord | None) -> str:
     """Return the start of `effect_label`: the parts of a key, without those that only identify its event."""
-    if _is_of_saga(key):
-        return f"{_SAGA_ACTIONS[str(key[1])][0]} {key[2]!r}"
+    if event is not None and _is_of_saga(key, event):
+        return _step_label(key)
     parts = list(key) if isinstance(key, tuple) else [key]
     if event is not None:
         if parts[:3] == [event.stream, event.epoch, event.op_id]:

@@ -161,7 +161,7 @@ class Outages:
     def _offer_retry(self, outage: Outage) -> Iterator[Remedy]:
         if outage.provider in self.widespread and self._facts.has_retry_loop:
             provider = "the provider" if outage.provider is None else f"provider {outage.provider!r}"
-            purpose = f"If {provider} is back, and you don't want to wait for the backoffs"
+            purpose = f"If {provider} is back, and you don't want to wait for the backoffs, retry {{subject}}"
             yield from to_retry(self._facts, None, purpose, "the provider is back")
 
     def _of_circuit(self, circuit: CircuitRow) -> Outage:

@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from journal._base.codec.text import one_line, truncate
+from journal._base.codec.text import format_count, one_line, truncate
 from journal._base.support.times import to_datetime
 from journal._engine.log.cursors import keeps_going
 from journal._ops.reports import remedies
@@ -27,6 +27,20 @@ _PROBLEMS: Final = {
     "failed": ("retry-failed", "The retry of a parked event has failed"),
 }
 """The reason and the summary for each last action."""
+_FOR_ALL: Final = {
+    "retry_all": (
+        "To retry the {} that were resolved, or whose retry has failed, which runs their remaining effects",
+        "fixed",
+    ),
+    "dismiss_all": (
+        (
+            "To dismiss the {} that were resolved, or whose retry has failed or is blocked, "
+            "which drops their remaining effects, including any undo"
+        ),
+        "no longer needed",
+    ),
+}
+"""The purpose and the suggested reason of each action that covers all unfinished repairs."""
 _KINDS_CHARS_MAX: Final = 200
 """Enough for a dozen kinds of effect. If keys contain names, each event can seem to have its own."""
 _OVERDUE_ADVICE: Final = (
@@ -76,13 +90,12 @@ def find_parked(facts: CursorFacts, parked: tuple[CursorAction, ...]) -> Iterato
 
 def _for_all(name: str, parked: tuple[CursorAction, ...]) -> Iterator[Remedy]:
     """Offer to finish all the repairs that wait for an operator at once, if there are several."""
-    covered = unfinished_repairs(parked, dismiss=True)
-    if len(covered) > 1 and any(map(needs_operator, parked)):
-        subject = f"{len(covered):,} events of consumer {name!r}"
-        kinds = sorted({kind_label(last.key) for last in covered if last.key})
-        events = "the {subject} that were resolved, or whose retry has failed or is blocked"
-        stops = f". They have stopped at {truncate(', '.join(kinds), _KINDS_CHARS_MAX)}" if kinds else ""
-        purpose = f"To retry {events}, which runs their remaining effects{stops}"
-        yield Remedy("retry_all", purpose, {"name": name}, "fixed", subject=subject)
-        purpose = f"To dismiss {events}, which drops their remaining effects, including any undo{stops}"
-        yield Remedy("dismiss_all", purpose, {"name": name}, "no longer needed", subject=subject)
+    if len(unfinished_repairs(parked, dismiss=True)) <= 1 or not any(map(needs_operator, parked)):
+        return
+    for action, (template, reason) in _FOR_ALL.items():
+        covered = unfinished_repairs(parked, dismiss=action == "dismiss_all")
+        subject = f"{format_count(len(covered), 'event')} of consumer {name!r}"
+        purpose = template.format(subject)
+        if kinds := sorted({kind_label(last.key) for last in covered if last.key}):
+            purpose += f". They have stopped at {truncate(', '.join(kinds), _KINDS_CHARS_MAX)}"
+        yield Remedy(action, purpose, {"name": name}, reason, subject=subject)

@@ -60,7 +60,7 @@ def _problem(
         summary, advice = "Later events are waiting behind one that isn't ready", _BLOCKING_ADVICE
     elif behind:
         summary += f", with {behind:,} more behind"
-    offers = remedies.to_retry(facts, None if blocks_others else event.position, "To poll now", "ready")
+    offers = remedies.to_retry(facts, None if blocks_others else event.position, "To poll {subject} now", "ready")
     return facts.problem(
         WAITING,
         summary,

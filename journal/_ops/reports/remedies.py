@@ -89,7 +89,7 @@ def _for_effect(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:
         case "dismissed":
             yield to_resolve(state, "accepted", "If {subject} has happened, even by hand")
             other = state.record.consumer
-            purpose = f"To send it after all, retry {{subject}} in {other!r}"
+            purpose = f"To send it after all, let {other!r} retry {{subject}}"
             yield from to_revive(facts, other, state.record.event_position, purpose)
         case _:
             yield to_show(problem.key)
@@ -114,8 +114,8 @@ def to_resolve(state: ledger.State, outcome: Any, purpose: str) -> Remedy:
 
 def to_retire(owner: str) -> Remedy:
     """Offer to retire a process that no longer responds."""
-    purpose = "Once you are sure that {subject} has ended"
-    return Remedy("retire_owner", purpose, {"owner": owner}, subject=f"process {owner}")
+    subject = f"process {owner}"
+    return Remedy("retire_owner", f"Once you are sure that {subject} has ended", {"owner": owner}, subject=subject)
 
 
 def to_revive(facts: CursorFacts, name: str, position: int, purpose: str) -> Iterator[Remedy]:
@@ -140,12 +140,7 @@ def _to_hurry(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:
     elif facts.has_retry_loop and problem.reason == "changed":
         yield from to_retry(facts, position, "Once you have allowed the change, retry {subject}", "allowed")
     elif facts.has_retry_loop and problem.reason in (*_FIXABLE_REASONS, "resolved", "unresolved"):
-        # One fix usually ends all the failures that have its cause. A parked event can only be retried by its position.
-        if position and problem.count > 1 and position not in facts.parked:
-            offers = to_retry(facts, None, "To retry {subject} now, along with all other failed events", "fixed")
-            yield from (replace(remedy, position=position) for remedy in offers)
-        else:
-            yield from to_retry(facts, position, "To retry {subject} now", "fixed")
+        yield from to_retry(facts, position, "To retry {subject} now", "fixed")
 
 
 def to_retry(facts: CursorFacts, position: int | None, purpose: str, reason: str) -> Iterator[Remedy]:
@@ -156,8 +151,8 @@ def to_retry(facts: CursorFacts, position: int | None, purpose: str, reason: str
         is_accepted = checks.has_delay(store, name, row)
         if (stop := facts.failure or facts.poll) and (event := facts.stopped_at(stop)):
             stopped_at = event.position
-        if facts.waiting.deferred:
-            purpose += f" ({format_count(facts.waiting.deferred, 'event')} in all)"
+        if facts.waiting.blocked:
+            purpose += f" ({format_count(facts.waiting.blocked, 'failed event')} in all)"
     elif last := facts.parked.get(position):
         is_accepted = _is_accepted(partial(checks.check_retry, store, name, row, last))
     else:

@@ -1,7 +1,9 @@
 """Names what each remedy applies to, and says which effects it will run or drop.
 
 A collector writes `{subject}` where a purpose needs that name. The name is derived here from the remedy's arguments, so
-it can't differ from what the action does. Only recorded effects are named, because a report never runs `intents`.
+it can't differ from what the action does. Users' names have to come before that placeholder, in case they contain one.
+A remedy that brings its own `subject` is already complete. Only recorded effects are named, because a report never runs
+`intents`.
 """
 
 from __future__ import annotations
@@ -87,12 +89,13 @@ def _target_of(remedy: Remedy) -> _Target | None:
 
 
 def _complete(problem: Problem, remedy: Remedy, subjects: dict[_Target, _Subject]) -> Remedy:
+    if remedy.subject:
+        return remedy
     target = _target_of(remedy)
-    subject = subjects[target] if target else _Subject(remedy.subject or _name_others(problem, remedy))
-    purpose = remedy.purpose
-    if subject.name and _PLACEHOLDER not in purpose and not remedy.subject:
-        purpose += f" ({_PLACEHOLDER})"
-    purpose = purpose.replace(_PLACEHOLDER, subject.name)
+    subject = subjects[target] if target else _Subject(_name_others(problem, remedy))
+    purpose = subject.name.join(remedy.purpose.rsplit(_PLACEHOLDER, 1))
+    if subject.name and _PLACEHOLDER not in remedy.purpose:
+        purpose += f" ({subject.name})"
     if subject.progress:
         consequence = _CONSEQUENCES[remedy.action].format(undo=", including any undo" if subject.can_have_undo else "")
         purpose += f". {consequence}{subject.progress}"

@@ -117,9 +117,40 @@ def test_offer_for_one_of_several_blocked_streams_says_so(payouts):
     assert parking.purpose.endswith("This only covers 1 of the 3 events")
 
 
-@pytest.mark.parametrize("role, label", [("step", "step 'charge' of order/7"), ("undo", "undo of 'charge' in order/7")])
-def test_effect_of_a_saga_is_named_by_its_step(payouts, role, label):
-    assert effect_label(payouts.j._ctx.store, ("order/7", role, "charge")) == label
+def test_key_that_only_looks_like_a_step_is_not_named_as_one(payouts):
+    key = ("order/7", "step", "charge")
+    payouts.j.append("ann", {}, op_id="may")
+    payouts.j.recover("payouts", intents=lambda _: [payouts.intent(key, "pay", "ann")], start="beginning")
+
+    assert effect_label(payouts.j._ctx.store, key) == "order/7 step charge for 'may' in ann"
+
+
+def test_name_that_contains_the_placeholder_stays_as_it_is(payouts):
+    for stream in ("ann", "bob"):
+        payouts.errors["pay", stream] = DeclinedError()
+    for left in payouts.run("ann", "bob", name="{subject}").left:
+        payouts.j.admin.resolve(left.key, journal.NotPerformed("no"), **BY)
+
+    (retry_all,) = payouts.offers("retry_all")
+
+    assert retry_all.purpose.startswith("To retry the 2 events of consumer '{subject}' that")
+
+
+def test_retry_of_all_counts_only_the_events_that_it_queues(payouts):
+    j = payouts.j
+    payouts.errors = {("pay", "ann"): journal.NotPerformed("down")}
+    j.recover("payouts", intents=payouts.intents, start="end")
+    for op_id in ("may", "june"):
+        position = j.append("ann", {}, op_id=op_id).position
+        j.recover("payouts", intents=payouts.intents)
+        j.admin.park_event("payouts", position, **BY)
+    for last in j.admin.consumers()[0].parked:
+        j.admin.retry_consumer("payouts", position=last.position, **BY)
+    j.recover("payouts", intents=payouts.intents)
+
+    subjects = [each.subject for action in ("retry_all", "dismiss_all") for each in payouts.offers(action)]
+
+    assert subjects == ["1 event of consumer 'payouts'", "2 events of consumer 'payouts'"]
 
 
 def pay_row(payouts, row):
@@ -185,7 +216,9 @@ def test_offers_for_a_saga_name_what_its_earlier_events_have_done(payouts):
         payouts.j.admin.pause("order", **BY)
 
         (parking,) = payouts.offers("park_event")
+        labels = [effect_label(payouts.j._ctx.store, ("order/7", role, "charge")) for role in ("step", "undo")]
 
+    assert labels == ["step 'charge' of order/7", "undo of 'charge' in order/7"]
     assert parking.subject == "saga order/7"
     assert parking.purpose.endswith("starting with undo of 'charge'. Recorded as done: step 'charge'")
 

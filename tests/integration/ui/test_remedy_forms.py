@@ -12,6 +12,7 @@ import journal
 from journal import Intent, Journal, NotPerformed
 from tests.integration.ui.support import mounted, remedy_request
 from tests.support.stubs import raising
+from tests.support.threads import wait_until
 
 BY = {"actor": "ben", "reason": "test"}
 
@@ -97,3 +98,32 @@ def test_links_work_if_an_event_is_skipped_and_a_cursor_is_deleted(j: Journal, c
     for path in ("", "consumer?name=mails", "effects?failed=1"):
         for link in set(re.findall('<a [^>]*href="(/[^"]*)"', client.get(path).text)):
             follow(client, link)
+
+
+def test_confirmed_retry_does_not_apply_to_a_later_event(j: Journal, client: httpx.Client) -> None:
+    first, _ = j.append_across((name, "payout", {}) for name in ("ann", "bob"))
+
+    def has_failed_at(stream: str) -> bool:
+        return any((each.reason, each.stream) == ("error", stream) for each in j.admin.status().problems)
+
+    with j.consumer("payouts", intents=lambda event: event.data["cents"], start="beginning"):
+        wait_until(lambda: has_failed_at("ann"))
+        old = remedy_request(client, "", "^journal retry")
+        j.admin.park_event("payouts", first.position, **BY)
+        wait_until(lambda: has_failed_at("bob"))
+
+        assert client.post(**old).status_code == 409
+
+
+def test_preview_of_a_resend_lists_the_rejected_event(j: Journal, client: httpx.Client) -> None:
+    decline(j, "ann")
+
+    page = client.get("repair?name=payouts&stream=ann&action=resend-stream").text
+
+    assert re.search(r'id="covered".*pay for .*? in ann.*closed', page, re.DOTALL)
+
+
+def test_buttons_for_long_names_keep_their_ends(j: Journal, client: httpx.Client) -> None:
+    reopen(j, "x" * 200 + "ann")
+
+    assert re.search(r"<button>Dismiss <bdi>[^<]*xann", client.get("").text)

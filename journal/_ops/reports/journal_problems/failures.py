@@ -51,9 +51,9 @@ def _resend_unwanted(name: str, groups: list[str], through: int) -> Iterator[Rem
     for group in groups:
         subject = f"the unwanted {name!r} effects in group {group}"
         selection = {"group": group, "through": through, "failed": True}
-        yield Remedy("resolve_group", "To list {subject}", selection | {"dry_run": True}, subject=subject)
+        yield Remedy("resolve_group", f"To list {subject}", selection | {"dry_run": True}, subject=subject)
         yield Remedy(
-            "resolve_group", "To resend {subject}", selection | {"resend": True}, "fixed", "not-performed", subject
+            "resolve_group", f"To resend {subject}", selection | {"resend": True}, "fixed", "not-performed", subject
         )
 
 

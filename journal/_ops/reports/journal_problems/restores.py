@@ -147,8 +147,9 @@ def _repeat(survey: Survey, loss: Loss) -> Iterator[Remedy]:
 
 
 def _again(action: str, **arguments: object) -> Remedy:
-    purpose = f"To {action.partition('_')[0]} {{subject}} again, after any lost decisions that are listed above"
     timer = f"timer {arguments['op_id']!r} of stream {arguments['stream']!r}" if action == "cancel_timer" else ""
+    verb = action.partition("_")[0]
+    purpose = f"To {verb} {timer or '{subject}'} again, after any lost decisions that are listed above"
     return Remedy(action, purpose, arguments, "lost in the restore", subject=timer)
 
 
