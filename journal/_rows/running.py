@@ -17,7 +17,7 @@ from journal._engine.consumers.repairs import cursor_actions, resolutions
 from journal._engine.log import cursors, reading
 from journal._engine.log.hooks import Hooks
 from journal._ops.reports import leftovers
-from journal._ops.reports.rows import describe_rows, is_hold, is_retried
+from journal._ops.reports.rows import describe_rows, is_retried
 from journal._rows import changes
 from journal._rows.changes import GivenRows
 from journal._rows.gate import RowGate
@@ -119,7 +119,7 @@ def _choose_retries(ctx: Context, name: str, reader: Reader) -> cursor_actions.C
     retries = [
         replace(parked[position], action="retry", at=ctx.now(), actor="run_rows", error=None)
         for position, event in resolutions.readable_events(reader, None, parked)
-        if not is_hold(parked[position])
+        if not cursor_actions.is_hold(parked[position])
         and (event.sequence < reading.sequence(reader, event.stream) or is_retried(parked[position], reader))
     ]
     return (*retries, row) if retries and row else None

@@ -58,14 +58,15 @@ def effect_choices(
     # If both resolutions would send the effect, offer only one. A permanent failure needs the resend, because the
     # saved cursor may be about to pass it.
     plain = consequences["not-performed"]
-    has_resend = "resend" not in objections and (state in (*UNHANDLED_STATES, "unwanted") or not plain.is_sent)
+    can_resend = "resend" not in objections and consequences["resend"].is_sent
+    has_resend = can_resend and (state in (*UNHANDLED_STATES, "unwanted") or not plain.is_sent)
     if has_resend:
         warning = f" {REPLAY_WARNING}" if state in UNHANDLED_STATES else ""
         yield Choice("resend", "It did not happen: resend", consequences["resend"].text + warning)
     if "not-performed" not in objections and not (has_resend and plain.is_sent):
         yield Choice("not-performed", f"It did not happen: {'resend' if plain.is_sent else 'record only'}", plain.text)
     if "uncertain" not in objections:
-        consequence = f"Leave its outcome unknown, and end the alert. {consequences['uncertain'].text}"
+        consequence = f"Leave its outcome unknown, and stop listing it as uncertain. {consequences['uncertain'].text}"
         yield Choice("uncertain", "It cannot be determined", consequence)
 
 

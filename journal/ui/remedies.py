@@ -28,7 +28,7 @@ _VERBS: Final = {
 """The actions that need nothing from the operator but a confirmation and a reason."""
 _OUTCOMES: Final = {
     "accepted": "Record as done:",
-    "not-performed": "Allow a resend of",
+    "not-performed": "Record as not done:",
     "resend": "Resend",
     "as-found": "Accept the found result for",
     "uncertain": "Record as unknown:",

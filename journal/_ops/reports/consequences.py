@@ -6,27 +6,35 @@ This describes what `resolutions.tell_consumer` does, so it must change with it.
 from __future__ import annotations
 
 from functools import cache
+from operator import attrgetter
 from typing import Final
 
 import msgspec
 
 from journal._base import storage
+from journal._base.codec.text import shell_word
 from journal._base.format.records import UNWANTED
 from journal._engine.consumers.repairs import cursor_actions
 from journal._engine.effects.after_restore import logged_effects
+from journal._engine.log import reading
 from journal._engine.log.cursors import read_row
 from journal._ops.reports.effect_states import GONE_ADVICE, state_of
-from journal._ops.reports.permanent_failures import ConsumedEvent, consumed_event
+from journal._ops.reports.labels import read_event
+from journal._ops.reports.permanent_failures import ConsumedEvent, consumed_event, read_progress
+from journal._ops.reports.rows import describe_hold, find_held
 from journal._ops.reports.waiting import FailedRetries
 from journal.errors import NotPerformed
+from journal.values import Uncertain
 from journal.values.admin import EffectDetail
 
 CORRECTION_WARNING: Final = "If a later effect has the old result in its key, that effect can run again."
 LATER_EVENTS_WARNING: Final = "Check that no later event of its stream, such as a cancellation, has made it obsolete."
 _SHARED_KEY: Final = "another event or a direct call uses its key"
-_OUTDATED_ROW: Final = (
-    "It will not be sent with this data, because its row has been edited or removed since. "
-    "The next run only sends what the row's latest version asks for."
+_PENDING: Final = ("unread", "queued")
+_IF_GIVEN: Final = "by the next run that is given its row. If the row has left the list, put it back first"
+_UNDETERMINED_ROW: Final = (
+    "If an edit of its row has changed the request, the row stays stuck until you record whether it happened, "
+    "or dismiss the row."
 )
 _CONDITION_NOTICE: Final = "If its give_up_if is still true then, it gives up again instead."
 _DUPLICATE_WARNING: Final = "If it did happen, or its request is still on its way, it will happen twice."
@@ -36,8 +44,14 @@ _LOGGED_WARNING: Final = "The old logs show that it SUCCEEDED. Unless that was u
 class Consequence(msgspec.Struct, frozen=True):
     """What follows a resolution. `is_sent` means that the effect needs no further request to be sent."""
 
-    text: str
+    summary: str
     is_sent: bool = False
+    warnings: tuple[str, ...] = ()
+
+    @property
+    def text(self) -> str:
+        """The summary, followed by the warnings."""
+        return " ".join((self.summary, *self.warnings))
 
 
 def has_logged_success(store: storage.Store, effect: EffectDetail) -> bool:
@@ -58,33 +72,50 @@ class Forecast:
         """Return what follows if `Admin.resolve` accepts these arguments now."""
         if effect.record.phase == "accepted":
             return Consequence(f"It will not be sent, but its result is replaced. {CORRECTION_WARNING}")
-        if not isinstance(outcome, NotPerformed):
+        if not isinstance(outcome, NotPerformed | Uncertain):
             return Consequence("It will not be sent.")
-
-        warning = _LOGGED_WARNING if has_logged_success(self._store, effect) else _DUPLICATE_WARNING
         event = consumed_event(self._store, effect.record.key, self._indexes)
+        if isinstance(outcome, Uncertain):
+            is_edited = event is not None and event.is_row and event.later_events
+            return Consequence("It will not be sent.", warnings=(_UNDETERMINED_ROW,) if is_edited else ())
+
         if event is None and effect.blocks_event:
             is_sent, when = True, "by the next recover() that starts before its event, so do not compact that event"
         elif event is None:
             is_sent, when = False, "until the application makes a new call with its key"
         elif event.state == "gone":
             return Consequence(f"It will not be sent unless {_SHARED_KEY}. {GONE_ADVICE}")
-        elif event.is_row and event.later_events:
-            return Consequence(f"{_OUTDATED_ROW} {warning}")
+        elif event.is_row and (event.later_events or not event.is_orphan):
+            is_sent, when = self._for_row(event, effect.stream or "", resend=resend)
         elif event.is_orphan:
             is_sent, when = False, "unless your code returns its key again, but a new key that replaces it can be"
         else:
             is_sent, when = self._for_consumer(event, effect.stream, resend=resend)
-        text = f"It {'will' if is_sent else 'will not'} be sent {when}."
-        if effect.record.gave_up == UNWANTED:
-            text += f" {_CONDITION_NOTICE}"
-        text += f" {warning}"
-        if event is not None and event.later_events:
-            text += f" {LATER_EVENTS_WARNING}"
-        return Consequence(text, is_sent)
+        warnings = [_CONDITION_NOTICE] if effect.record.gave_up == UNWANTED else []
+        warnings.append(_LOGGED_WARNING if has_logged_success(self._store, effect) else _DUPLICATE_WARNING)
+        if event is not None and event.later_events and not event.is_row:
+            warnings.append(LATER_EVENTS_WARNING)
+        return Consequence(f"It {'will' if is_sent else 'will not'} be sent {when}.", is_sent, tuple(warnings))
+
+    def _for_row(self, event: ConsumedEvent, row_id: str, *, resend: bool) -> tuple[bool, str]:
+        """Follow `RowGate`, which only lets a row's latest version send, unless an operator has stopped the row."""
+        latest = max(reading.envelopes(self._store, row_id, 0), key=attrgetter("position"))
+        hold = find_held(self._indexes, event.consumer, row_id, latest.position + 1, self._store)
+        if hold and hold.action == "dismiss":
+            command = f"journal retry PATH {shell_word(event.consumer)} --stream={shell_word(row_id)} --resend"
+            return False, f"until you also retry its row with `{command}`, because the row was {describe_hold(hold)}"
+        if hold and not (resend and hold.position == event.position):
+            return False, f"until you also retry its row, which was {describe_hold(hold)}"
+        if not event.later_events:
+            return (True, _IF_GIVEN) if resend or event.state in _PENDING else (False, "until you also retry its row")
+        if (stored := read_event(self._store, latest.position)) and stored.payload == b"null":
+            return False, "with this data, because its row has been removed since"
+        if read_progress(self._store, event.consumer, latest.position, self._indexes) not in _PENDING:
+            return False, "until you edit its row again, because the row's latest version has already had its turn"
+        return True, f"as the row's latest version asks for it, and not with the earlier data, {_IF_GIVEN}"
 
     def _for_consumer(self, event: ConsumedEvent, stream: str | None, *, resend: bool) -> tuple[bool, str]:
-        if event.state not in ("unread", "queued") and not resend:
+        if event.state not in _PENDING and not resend:
             return False, f"until you retry its event, or {_SHARED_KEY}"
         retries = self._failed_retries(event.consumer)
         if retries and (failed := retries.before(event.position, stream, is_unread=event.state == "unread")):

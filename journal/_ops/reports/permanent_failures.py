@@ -17,7 +17,7 @@ from journal._base.format.records import FAILED, ActionRow, StoredEffectEvent
 from journal._engine.consumers.progress import deferred
 from journal._engine.consumers.repairs import cursor_actions, resolutions
 from journal._engine.effects import ledger
-from journal._engine.log.cursors import ROWS_KIND
+from journal._engine.log.cursors import ROWS_KIND, read_row
 from journal._engine.log.streams import read_stream
 from journal._ops import checks
 from journal.errors import CorruptRecordError, Key
@@ -160,11 +160,16 @@ def _consumed_event(reader: storage.Reader, key: Key, indexes: cursor_actions.In
     later_events = read_stream(reader, event.stream)[1] - event.sequence
     failure = checks.read_failure(reader, name, row, position)
     is_orphan = failure is not None and (failure.reason, failure.key) == ("orphaned", state.record.key)
-    if last := cursor_actions.read_last(reader, name, position, indexes):
-        progress = _AFTER_ACTION.get(last.action, "parked")
-    else:
-        progress = "passed" if deferred.has_passed(reader, name, row, position) else "unread"
+    progress = read_progress(reader, name, position, indexes)
     return ConsumedEvent(name, position, progress, later_events, row.kind == ROWS_KIND, is_orphan)
+
+
+def read_progress(reader: storage.Reader, name: str, position: int, indexes: cursor_actions.Indexes) -> _EventState:
+    """Return `ConsumedEvent.state` for an event that a consumer can read."""
+    if last := cursor_actions.read_last(reader, name, position, indexes):
+        return _AFTER_ACTION.get(last.action, "parked")
+    row = read_row(reader, name)
+    return "passed" if row and deferred.has_passed(reader, name, row, position) else "unread"
 
 
 def event_position(reader: storage.Reader, key: Key) -> int:

@@ -11,19 +11,21 @@ from msgspec.structs import replace
 from journal._base.codec.keys import decode_key
 from journal._base.codec.text import format_count
 from journal._base.format.records import FAILED
-from journal._base.storage import Reader
+from journal._base.storage import Reader, Store
 from journal._engine.consumers.repairs import cursor_actions
 from journal._engine.consumers.repairs.resolutions import needs_resolution
 from journal._engine.effects import ledger
 from journal._engine.log import cursors
 from journal._ops import checks
 from journal._ops.reports.causes import was_resent
+from journal._ops.reports.consequences import Forecast
 from journal._ops.reports.cursor_facts import CursorFacts
+from journal._ops.reports.details import effect_detail
 from journal._ops.reports.failed_events import FailedEvent
 from journal._ops.reports.holds import RELEASE_WARNING
 from journal._ops.restore.lost_work import Holder
 from journal._ops.restore.release import require_confirmation
-from journal.errors import JournalError, StoredKey
+from journal.errors import JournalError, NotPerformed, StoredKey
 from journal.values.admin import CursorAction
 from journal.values.problems import Problem, Remedy
 
@@ -75,7 +77,7 @@ def _for_effect(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:
     match problem.reason:
         case "uncertain" | "proof-rejected" if was_resent(facts.store, state):
             # A resolution must name the new attempt, which the operator's earlier check doesn't cover.
-            yield from for_attempt(facts.store, state)
+            yield from for_attempt(facts.store, facts.survey.indexes, state)
         case "uncertain":
             yield Remedy("resolve", "To record the outcome of {subject}", {"key": problem.key}, CHECKED)
         case "proof-rejected":
@@ -95,15 +97,24 @@ def _for_effect(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:
             yield to_show(problem.key)
 
 
-def for_attempt(reader: Reader, state: ledger.State) -> Iterator[Remedy]:
-    """Yield a remedy for each possible outcome of an effect's latest attempt."""
+def for_attempt(
+    store: Store, indexes: cursor_actions.Indexes, state: ledger.State, *, may_resend: bool = False
+) -> Iterator[Remedy]:
+    """Yield a remedy for each possible outcome of an effect's latest attempt.
+
+    With `may_resend`, "not performed" also retries the effect's event, if the effect would only be sent that way.
+    """
     if ledger.is_found(state.record):
         yield Remedy("describe_effect", "To see what was found for {subject}", {"key": decode_key(state.record.key)})
         yield to_resolve(state, "as-found", "If that is a success of {subject}, accept it")
     else:
         yield to_resolve(state, "accepted", "If {subject} happened")
-    if not ledger.is_logged_success(state.record) and not checks.has_known_success(reader, state.record):
-        yield to_resolve(state, "not-performed", "If no attempt at {subject} succeeded, let it be sent again")
+    if not ledger.is_logged_success(state.record) and not checks.has_known_success(store, state.record):
+        forecast = partial(Forecast(store, indexes).consequence, effect_detail(store, state, indexes), NotPerformed())
+        resend = may_resend and not forecast().is_sent and forecast(resend=True).is_sent
+        purpose = f"If no attempt at {{subject}} succeeded, record that. {forecast(resend=resend).summary}"
+        remedy = to_resolve(state, "not-performed", purpose.removesuffix("."))
+        yield replace(remedy, arguments=remedy.arguments | _without_defaults(resend=resend))
 
 
 def to_resolve(state: ledger.State, outcome: Any, purpose: str) -> Remedy:

@@ -7,17 +7,17 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
-from msgspec.structs import replace
-
 from journal._base.codec.keys import decode_key, encode_key
 from journal._base.codec.text import format_count, format_key, one_line, truncate
+from journal._base.format.packing import digest
+from journal._base.format.records import UNCERTAIN
 from journal._engine.consumers.progress.failures import WAITING, WITHHELD
 from journal._engine.effects import ledger
 from journal._ops.reports import leftovers, remedies
 from journal._ops.reports.causes import silent_owner
 from journal._ops.reports.cursor_facts import CursorFacts
 from journal._ops.reports.journal_problems.survey import omitted
-from journal._ops.reports.rows import describe_rows
+from journal._ops.reports.rows import describe_hold, describe_rows, find_held
 from journal.values.problems import Problem, Remedy
 from journal.values.rows import IN_DOUBT_WARNING, REMEDIES, LeftRow, RowState
 
@@ -68,7 +68,7 @@ def _problem(facts: CursorFacts, state: RowState, rows: list[LeftRow], *, is_cut
         needs_operator=any(row.needs_operator for row in rows),
         count=len(rows),
         is_lower_bound=is_cut,
-        error=rows[0].error,
+        error=rows[0].error if len({row.error for row in rows}) == 1 else None,
         stream=rows[0].id,
         rows=tuple(_table_row(row) for row in listed),
         advice="\n".join([*omitted(len(rows) - len(listed)), advice]),
@@ -84,22 +84,32 @@ def _table_row(row: LeftRow) -> dict[str, object]:
 
 def _offers(facts: CursorFacts, row: LeftRow) -> Iterator[Remedy]:
     """Yield the commands for a row's remedy. Most remedies have none, because they are changes to the list itself."""
+    store, indexes = facts.store, facts.survey.indexes
+    hold = find_held(indexes, facts.name, row.id, row.position + 1, store) if row.id else None
     if row.state == "parked":
-        purpose = "If {subject} was done by hand, dismiss it along with any later edits"
-        stream = {"name": facts.name, "stream": row.id}
-        yield Remedy("dismiss_stream", purpose, stream, "done by hand", position=row.position)
+        yield _to_dismiss(facts, row, "If {subject} was done by hand", "done by hand")
         purpose = "If {subject} wasn't done by hand, let the next run retry it"
+        purpose += f", although it was {describe_hold(hold)}" if hold else ""
         yield from remedies.to_revive(facts, facts.name, row.position, purpose)
         return
-    state = None if row.key is None else ledger.read_effect(facts.store, encode_key(row.key))
+    state = None if row.key is None else ledger.read_effect(store, encode_key(row.key))
     if state is None or row.state in ("waiting", "missing"):
         return
     if row.state == "uncertain":
-        for remedy in remedies.for_attempt(facts.store, state):
-            # The cursor has passed a continued effect, so a resolution alone would only park the row.
-            must_resend = remedy.outcome == "not-performed" and ledger.is_continued(state.record)
-            yield replace(remedy, arguments=remedy.arguments | {"resend": True}) if must_resend else remedy
-    elif silent_owner(facts.store, state.record):
+        # The cursor has passed a continued effect, so a resolution alone would only park the row.
+        yield from remedies.for_attempt(
+            store, indexes, state, may_resend=ledger.is_continued(state.record) and not hold
+        )
+    elif state.record.phase is UNCERTAIN and state.record.stream_hash == digest(row.id.encode()):
+        # Its outcome was recorded as unknown, so an edit can't take over its key.
+        yield from remedies.for_attempt(store, indexes, state)
+        yield _to_dismiss(facts, row, "If you can't find out whether {subject} was sent", "outcome unknown")
+    elif silent_owner(store, state.record):
         yield remedies.to_retire(f"{state.record.owner:016x}")
     else:
         yield remedies.to_show(decode_key(state.record.key))
+
+
+def _to_dismiss(facts: CursorFacts, row: LeftRow, condition: str, reason: str) -> Remedy:
+    purpose = f"{condition}, dismiss it along with any later edits"
+    return Remedy("dismiss_stream", purpose, {"name": facts.name, "stream": row.id}, reason, position=row.position)

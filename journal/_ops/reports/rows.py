@@ -9,12 +9,12 @@ from msgspec.structs import replace
 
 from journal._base.codec.keys import encode_key
 from journal._base.format.packing import digest
-from journal._base.format.records import ACCEPTED, PARK_ACTION, UNCERTAIN, VIA_RESOLVE, ActionRow
+from journal._base.format.records import ACCEPTED, UNCERTAIN, VIA_RESOLVE, ActionRow
 from journal._base.primitives import holds
 from journal._base.storage import Reader, read_restored
 from journal._engine.consumers.progress.failures import WITHHELD
 from journal._engine.consumers.repairs import cursor_actions
-from journal._engine.consumers.repairs.cursor_actions import Indexes
+from journal._engine.consumers.repairs.cursor_actions import Indexes, is_hold
 from journal._engine.effects import ledger
 from journal._engine.log import reading, streams
 from journal._ops import checks
@@ -76,33 +76,36 @@ def _describe(indexes: Indexes, name: str, item: Leftover, reader: Reader) -> Le
         if effect.record.phase is UNCERTAIN and effect.record.via is not VIA_RESOLVE and state != "parked":
             return replace(row, state="uncertain")
     if item.state in ("conflict", WITHHELD) and (held := find_held(indexes, name, item.stream, item.position, reader)):
-        return replace(row, state="parked", error="an operator has stopped an earlier version", position=held)
+        return replace(
+            row, state="parked", error=f"an earlier version was {describe_hold(held)}", position=held.position or 0
+        )
     last = cursor_actions.read_last(reader, name, item.position, indexes) if state == "parked" else None
-    if last is not None and not is_hold(last) and is_retried(last, reader):
+    if last is not None and is_hold(last):
+        return replace(row, error=f"it was {describe_hold(last)}")
+    if last is not None and is_retried(last, reader):
         return replace(row, state="waiting", needs_operator=False)
     return replace(row, error=None) if state == "missing" else row
 
 
-def find_held(indexes: Indexes, name: str, row_id: str, before: int, reader: Reader) -> int:
-    """Return the position of an earlier version of a row that an operator has parked or dismissed, or 0."""
+def find_held(indexes: Indexes, name: str, row_id: str, before: int, reader: Reader) -> ActionRow | None:
+    """Return the action with which an operator has parked or dismissed an earlier version of a row, if any."""
     index = cursor_actions.read_index(reader, name, indexes)
     if not index.numbers:
-        return 0
+        return None
     epoch = streams.read_epoch(reader, row_id)
     if epoch.last_dropped or epoch.has_erasures:  # A dismissal outlasts its version, because the work may be done.
         actions = cursor_actions.read_actions(reader, name)
         for position, last in {each.position: each for each in actions if each.stream == row_id}.items():
             if last.action == "dismiss" and position is not None and epoch.start < position < before:
-                return position
+                return last
     earlier = (each.position for each in reading.envelopes(reader, row_id, 0) if each.position < before)
     lasts = cursor_actions.read_lasts(reader, name, earlier, index)
-    return next((position for position, last in lasts.items() if is_hold(last)), 0)
+    return next(filter(is_hold, lasts.values()), None)
 
 
-def is_hold(last: ActionRow) -> bool:
-    """Return whether an operator has stopped a version. A resolution or `recover` may have parked it instead."""
-    is_parked = last.action == PARK_ACTION and last.actor != "recover" and not cursor_actions.is_resolution(last)
-    return is_parked or last.action == "dismiss"
+def describe_hold(hold: ActionRow) -> str:
+    """Say who has stopped a row, and why."""
+    return f"{'dismissed' if hold.action == 'dismiss' else 'parked'} by {hold.actor} with the reason {hold.reason!r}"
 
 
 def is_retried(last: ActionRow, reader: Reader) -> bool:

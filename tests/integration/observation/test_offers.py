@@ -157,10 +157,29 @@ def pay_row(payouts, row):
     return [] if row.data is None else [payouts.intent(("pay", row.id), "pay", row.id)]
 
 
-@pytest.mark.parametrize("data", [None, {"cents": 2}], ids=["removed", "edited"])
-def test_resolution_promises_no_send_for_an_outdated_row(payouts, tmp_path, data):
+@pytest.mark.parametrize("is_parked", [False, True], ids=["waiting", "parked"])
+def test_offer_for_a_resent_effect_promises_a_send_only_if_one_follows(payouts, is_parked):
     payouts.errors = {("pay", "ann"): TimeoutError()}
-    for given in ({"cents": 1}, {"cents": 1}, data):
+    payouts.run("ann")
+    (left,) = payouts.run().left
+    payouts.j.admin.resolve(left.key, journal.NotPerformed(), **BY)
+    payouts.run()
+    payouts.run()
+    if is_parked:
+        payouts.j.admin.park_event("payouts", left.position, force=True, **BY)
+    payouts.errors = {}
+
+    (offer,) = (each for each in payouts.offers("resolve") if each.outcome == "not-performed")
+    payouts.j.admin.resolve(**offer.arguments, outcome=journal.NotPerformed(), **BY)
+    payouts.run()
+
+    assert ("It will not be sent until you retry its event" if is_parked else "It will be sent") in offer.purpose
+    assert payouts.sent == ([] if is_parked else [("pay", "ann"), ("mail", "ann")])
+
+
+def test_resolution_promises_no_send_for_a_removed_row(payouts, tmp_path):
+    payouts.errors = {("pay", "ann"): TimeoutError()}
+    for given in ({"cents": 1}, {"cents": 1}, None):
         payouts.j.run_rows("payouts", {"ann": given}, intents=partial(pay_row, payouts), max_sleep=0)
 
     assert {each.subject for each in payouts.offers("resolve")} == {"pay for row 'ann'"}

@@ -8,11 +8,17 @@ from datetime import timedelta
 import pytest
 
 import journal
+from journal.admin import Remedy
 from tests.integration.situations.displays import command_line_offer, list_problems, read_page
-from tests.integration.situations.lists import CASES, PAID, RIGHT, Script, leave_out, pay_by_hand
+from tests.integration.situations.lists import CASES, EDITED, PAID, RIGHT, Script, leave_out, pay_by_hand, time_out
 from tests.integration.situations.service import NAME, RECOVER, Service
 from tests.integration.situations.troubles import DeclinedError
 from tests.support import cli  # noqa: F401 - makes each command faster
+from tests.support.operators import BY
+
+PAY = ("pay", "bob")
+HOLD = {"actor": "eve", "reason": "paid by hand"}
+RAISED = RIGHT | {"bob": {"cents": 9}}
 
 
 def remedies_of(script):
@@ -52,6 +58,130 @@ def test_operator_who_follows_the_status_pays_each_row_once(stage, case):
             assert Counter(script.books) == Counter(PAID)
             assert script.report.left == ()
             assert list_problems(script.service, None) == []
+
+
+def offer(script, action, outcome=None):
+    (remedy,) = (each for each in remedies_of(script) if (each.action, each.outcome) == (action, outcome))
+    return command_line_offer(script.service, remedy)
+
+
+def page_of_payment(script):
+    return read_page(script.service, "/effect", key='["pay","bob"]')
+
+
+@pytest.mark.parametrize("rows", [RIGHT, EDITED], ids=["unchanged", "edited"])
+def test_resolution_of_a_dismissed_row_says_that_it_only_records(stage, rows):
+    script = stage()
+    time_out(script, "request lost")
+    script.j.admin.dismiss_stream(NAME, "bob", force=True, **HOLD)
+    script.run(rows)
+
+    resolution = offer(script, "resolve", "not-performed")
+    assert (
+        f"not be sent until you also retry its row with `journal retry PATH {NAME} --stream=bob --resend`"
+        in resolution.text
+    )
+    assert "dismissed by eve with the reason 'paid by hand'" in resolution.text
+    resolution.take()
+    script.run(rows)
+    assert script.books == PAID[:2]
+
+    command_line_offer(script.service, Remedy("resend_stream", "", {"name": NAME, "stream": "bob"}, "unpaid")).take()
+    script.run(rows)
+    assert script.books == PAID
+
+
+@pytest.mark.parametrize("rows", [RIGHT, EDITED], ids=["unchanged", "edited"])
+def test_parked_row_stays_parked_after_a_resolution_and_names_who_has_parked_it(stage, rows):
+    script = stage()
+    time_out(script, "request lost")
+    script.j.admin.park_event(NAME, script.report.left[0].position, force=True, **HOLD)
+    script.run(rows)
+
+    resolution = offer(script, "resolve", "not-performed")
+    assert "will not be sent until you also retry its row, which was parked by eve" in resolution.text
+    resolution.take()
+    script.run(rows)
+    assert script.books == PAID[:2]
+
+    assert "parked by eve with the reason 'paid by hand'" in offer(script, "retry_consumer").text
+    offer(script, "retry_consumer").take()
+    script.run(rows)
+    assert script.books == PAID
+
+
+def test_corrected_row_names_who_has_dismissed_it_and_why(stage):
+    script = stage()
+    script.run(RIGHT, "declined")
+    script.j.admin.dismiss_stream(NAME, "bob", **HOLD)
+    script.run(EDITED)
+
+    for text in (str(script.report.left[0]), offer(script, "retry_consumer").text):
+        assert "dismissed by eve with the reason 'paid by hand'" in text
+
+
+def test_edited_row_has_one_resend_which_sends_its_latest_version(stage):
+    script = stage()
+    time_out(script, "request lost")
+    script.run(RAISED)
+
+    assert page_of_payment(script).count("It did not happen") == 1
+    resolution = offer(script, "resolve", "not-performed")
+    assert "will be sent as the row's latest version asks" in resolution.text
+    resolution.take()
+    script.run(RAISED)
+    assert (script.books, script.report.left) == (PAID, ())
+
+
+def test_row_whose_edit_has_continued_past_a_doubt_is_only_sent_after_another_edit(stage):
+    script = stage()
+    time_out(script, "request lost", on_uncertain="continue")
+    script.run(EDITED)
+
+    assert page_of_payment(script).count("It did not happen") == 1
+    resolution = offer(script, "resolve", "not-performed")
+    assert "will not be sent until you edit its row again" in resolution.text
+    resolution.take()
+    script.run(EDITED)
+    assert PAY not in script.books
+    script.run(RIGHT)
+    assert Counter(script.books) == Counter(PAID)
+
+
+def test_resend_of_a_rejected_row_says_that_a_run_must_be_given_the_row(stage):
+    script = stage()
+    script.run(RIGHT, "declined")
+
+    assert "will be sent by the next run that is given its row" in page_of_payment(script)
+    script.j.admin.resolve(PAY, journal.NotPerformed("fixed"), resend=True, **BY)
+    script.run({"ann": RIGHT["ann"]})
+    assert script.books == PAID[:2]
+    script.run(RIGHT)
+    assert script.books == PAID
+
+
+@pytest.mark.parametrize(
+    "way_out, books", [(("resolve", "not-performed"), PAID), (("dismiss_stream",), PAID[:2])], ids=["send", "dismiss"]
+)
+def test_edited_row_with_an_unknown_outcome_is_announced_as_stuck_and_has_a_way_out(stage, way_out, books):
+    script = stage()
+    time_out(script, "request lost")
+    script.run(RAISED)
+
+    assert "the row stays stuck" in page_of_payment(script)
+    script.j.admin.resolve(PAY, journal.Uncertain(), **BY)
+    script.run(RAISED)
+    assert [row.state for row in script.report.left] == ["stuck"]
+    offer(script, *way_out).take()
+    script.run(RAISED)
+    assert (script.books, script.report.left) == (books, ())
+
+
+def test_rows_with_different_errors_have_no_common_error(stage):
+    script = stage()
+    script.j.run_rows(NAME, {"ann": "cents", "bob": "iban"}, intents=lambda row: {}[row.data])
+
+    assert [(each.count, each.error) for each in list_problems(script.service, None)] == [(2, None)]
 
 
 def test_rejected_row_that_was_paid_by_hand_only_waits_for_the_next_run(stage):

@@ -119,7 +119,7 @@ def test_twelve_leftovers_of_a_list_are_cleared_and_each_row_is_paid_once(page: 
                 choose(page, f"Record as done: {effect} for row '{name}'")
                 record_as_done(page)
             else:
-                choose(page, f"Allow a resend of {effect} for row '{name}'")
+                choose(page, f"Record as not done: {effect} for row '{name}'")
                 confirm(page, "Record outcome")
         for name in ("gus", "hal"):
             choose(page, f"Dismiss row '{name}'", warning=f"Stopped at effect pay for row '{name}'")

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from journal._base import storage
 from journal._base.format.packing import encode, name_key, pack_u64
-from journal._base.format.records import ACCEPTED, ActionRow, CursorRow, StoredEffectEvent, shown_action
+from journal._base.format.records import ACCEPTED, PARK_ACTION, ActionRow, CursorRow, StoredEffectEvent, shown_action
 from journal._base.format.tables import CURSOR_ACTIONS
 from journal._base.primitives.requests import Log, Steps
 from journal._base.primitives.rows import get_all
@@ -183,6 +183,12 @@ def is_dismissed(reader: storage.Reader, name: str, position: int, indexes: Inde
 def is_resolution(action: ActionRow | CursorAction) -> bool:
     """Return whether `resolve` has recorded an action. Only the stored reason shows that, so its text cannot change."""
     return action.reason == RESOLVED
+
+
+def is_hold(last: ActionRow) -> bool:
+    """Return whether an operator has stopped an event. A resolution or `recover` may have parked it instead."""
+    is_parked = last.action == PARK_ACTION and last.actor != "recover" and not is_resolution(last)
+    return is_parked or last.action == "dismiss"
 
 
 def first_parked(reader: storage.Reader, name: str, stream: str) -> int | None:

@@ -22,7 +22,7 @@ from journal._base.primitives.rows import pages
 from journal._engine.consumers.progress import deferred
 from journal._engine.consumers.repairs import cursor_actions
 from journal._engine.effects import ledger
-from journal._engine.log.cursors import EFFECT_KINDS, cursor_key, next_revision, read_cursors, read_row
+from journal._engine.log.cursors import EFFECT_KINDS, ROWS_KIND, cursor_key, next_revision, read_cursors, read_row
 from journal._engine.log.metadata import decode_metadata
 from journal._engine.log.reading import records_at
 from journal._engine.log.streams import read_epochs
@@ -139,7 +139,9 @@ def _action_for_resolution(
         and cursor_actions.is_resolution(last)
     )
     must_stay_failed = last is not None and blocks_retries(reader, last)  # Parking would let the later retries run.
-    if (is_listed or must_stay_failed) and not resend:
+    # If we replaced an operator's park, an edit would send the row, which may have been done by hand meanwhile.
+    is_held = row.kind == ROWS_KIND and last is not None and cursor_actions.is_hold(last)
+    if (is_listed or must_stay_failed or is_held) and not resend:
         return None
     # The consumer may be running the queued retry, and already be past this effect. It would then record the retry as
     # finished without having acted on the resolution. A new "retry" action makes it run the event again.

@@ -35,7 +35,14 @@ _RESOLUTIONS_OF_GROUPS: Final[dict[str | None, tuple[Any, str, str]]] = {
         "in the old logs",
         "To record that they happened, all with the same result",
     ),
-    "attempt-lost": ("not-performed", CHECKED, "Only if the provider has no record of any of them, let them run again"),
+    "attempt-lost": (
+        "not-performed",
+        CHECKED,
+        (
+            "Only if the provider has no record of any of them, record that. Each can then run again, "
+            "but not before you retry its event if that was parked, dismissed or passed"
+        ),
+    ),
 }
 """By the reason in the effects' records: the outcome that a whole group is likely to have, its reason and purpose."""
 
@@ -111,7 +118,7 @@ def _describe_uncertain(survey: Survey, states: list[ledger.State], *, is_contin
         if first.was_resent:
             advice.append(_RESENT_ADVICE)
         if is_alone:
-            remedies = for_attempt(survey.store, grouped[first.record.position])
+            remedies = for_attempt(survey.store, survey.indexes, grouped[first.record.position])
         else:
             remedies = _resolve_group(first, through, is_continued=is_continued)
         is_in_doubt = is_continued or any(effect.may_have_happened for effect in effects)
