@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from journal._engine.log.cursors import EFFECT_KINDS, READ_MODEL_KINDS, ROWS_KIND
-from journal._ops.reports.consequences import Consequence
+from journal._ops.reports.consequences import Consequence, can_stay_unknown
 from journal._ops.reports.effect_states import UNHANDLED_STATES, state_of
 from journal._ops.reports.permanent_failures import REPLAY_WARNING, ConsumedEvent
 from journal.admin import CursorStatus, EffectDetail, Status
@@ -65,8 +65,9 @@ def effect_choices(
         yield Choice("resend", "It did not happen: resend", consequences["resend"].text + warning)
     if "not-performed" not in objections and not (has_resend and plain.is_sent):
         yield Choice("not-performed", f"It did not happen: {'resend' if plain.is_sent else 'record only'}", plain.text)
-    if "uncertain" not in objections:
+    if "uncertain" not in objections and can_stay_unknown(effect):
         consequence = f"Leave its outcome unknown, and stop listing it as uncertain. {consequences['uncertain'].text}"
+        consequence += " Its event can go on without it." if effect.blocks_event else ""
         yield Choice("uncertain", "It cannot be determined", consequence)
 
 

@@ -16,6 +16,7 @@ from journal._base.codec.text import shell_word
 from journal._base.format.records import UNWANTED
 from journal._engine.consumers.repairs import cursor_actions
 from journal._engine.effects.after_restore import logged_effects
+from journal._engine.effects.ledger import is_saga_undo
 from journal._engine.log import reading
 from journal._engine.log.cursors import read_row
 from journal._ops.reports.effect_states import GONE_ADVICE, state_of
@@ -60,6 +61,11 @@ def has_logged_success(store: storage.Store, effect: EffectDetail) -> bool:
     return is_recorded or logged_effects.has_lost_success(store, effect.record.key)
 
 
+def can_stay_unknown(effect: EffectDetail) -> bool:
+    """Return whether to offer "cannot be determined". It's untrue of a certain failure, and doesn't help an undo."""
+    return effect.may_have_happened and not is_saga_undo(effect.record.key)
+
+
 class Forecast:
     """Describes the resolutions on one page or in one command, which may cover thousands of effects."""
 
@@ -72,6 +78,8 @@ class Forecast:
         """Return what follows if `Admin.resolve` accepts these arguments now."""
         if effect.record.phase == "accepted":
             return Consequence(f"It will not be sent, but its result is replaced. {CORRECTION_WARNING}")
+        if isinstance(outcome, Uncertain) and is_saga_undo(effect.record.key):
+            return Consequence("It will not be sent, and its saga can't go on until you record whether it happened.")
         if not isinstance(outcome, NotPerformed | Uncertain):
             return Consequence("It will not be sent.")
         event = consumed_event(self._store, effect.record.key, self._indexes)

@@ -106,18 +106,19 @@ def work_label(event: OperationRecord) -> str | None:
 
 def kind_label(key: StoredKey) -> str:
     """Return what an effect has in common with those of other events, such as "charge"."""
-    return _step_label(key) if _names_step(key) else format_key(names_in(key)[-1])
+    return _step_label(key) if names_step(key) else format_key(names_in(key)[-1])
 
 
 def _is_of_saga(key: StoredKey, event: OperationRecord) -> bool:
-    return _names_step(key) and work_label(event) == f"saga {format_key(str(key[0]))}"
+    return names_step(key) and work_label(event) == f"saga {format_key(str(key[0]))}"
 
 
 def _step_label(key: StoredKey) -> str:
     return f"{_SAGA_ACTIONS[str(key[1])][0]} {key[2]!r}"
 
 
-def _names_step(key: StoredKey) -> bool:
+def names_step(key: StoredKey | None) -> bool:
+    """Return whether a key looks like that of a saga's step or undo."""
     return isinstance(key, tuple) and len(key) == 3 and key[1] in _SAGA_ACTIONS and "/" in str(key[0])
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from typing import Final
 
@@ -63,13 +63,18 @@ class Outages:
     def __init__(self, facts: CursorFacts, failed: list[FailedEvent]) -> None:
         self._facts = facts
         waiting = facts.waiting
-        self._circuits: dict[str | None, CircuitRow] = {each.provider: each for each in waiting.circuits}
         # The first event that needs a resolution must count, however many other events have failed before it.
         self._rows = waiting.first_failures | waiting.first_failed(facts.needing_resolution)
         self._is_cut = waiting.blocked > len(self._rows)
         own = _own_failure(facts, failed)
         self._stopping = {row.provider for row in own.values()}  # the provider that stops the whole cursor, if any
         self._rows |= own
+        # The saved rows and counts include a resolved event until the consumer's next try.
+        resolved = {each.problem.position for each in failed if each.problem.reason == "resolved"}
+        ended = Counter(self._rows.pop(position).provider for position in self._rows.keys() & resolved if position)
+        self._circuits: dict[str | None, CircuitRow] = {
+            each.provider: replace(each, failed=max(each.failed - ended[each.provider], 0)) for each in waiting.circuits
+        }
         self._by_provider: defaultdict[str | None, dict[int, FailedRow]] = defaultdict(dict)
         for position, row in self._rows.items():
             self._by_provider[row.provider][position] = row
@@ -77,7 +82,7 @@ class Outages:
         # A script that has ended holds nothing back. Unless it has left events untried, its failures say it all.
         self._has_ended = keeps_going(facts.row) and not facts.is_running
         queues = waiting.saved.slow_providers if facts.is_running else ()
-        circuits = [each for each in waiting.circuits if self._shows_outage(each)]
+        circuits = [each for each in self._circuits.values() if self._shows_outage(each)]
         failing = [*circuits, *(queue for queue in queues if self._keeps_failing(queue.provider))]
         named = [self._of_circuit(circuit) for circuit in failing]
         named += self._partial_outages({outage.provider for outage in named})

@@ -23,6 +23,7 @@ from journal._ops.reports.cursor_facts import CursorFacts
 from journal._ops.reports.details import effect_detail
 from journal._ops.reports.failed_events import FailedEvent
 from journal._ops.reports.holds import RELEASE_WARNING
+from journal._ops.reports.labels import join_first, kind_label, names_step
 from journal._ops.restore.lost_work import Holder
 from journal._ops.restore.release import require_confirmation
 from journal.errors import JournalError, NotPerformed, StoredKey
@@ -33,6 +34,8 @@ RETRIED_REASONS: Final = ("failed", "unresolved")
 """The stops that end by themselves once the provider is back."""
 _FIXABLE_REASONS: Final = ("failed", "error", "conflict", "changed", "dismissed", "orphaned", "skipped")
 """The stops that end once their cause is fixed."""
+_KINDS_MAX: Final = 5
+"""How many kinds of effect an offer names. If keys contain names, each event can seem to have its own."""
 CHECKED: Final = "checked the provider"
 """The suggested reason for a resolution."""
 WITH_RESULT: Final = "Give the real result if a later effect or an undo needs it"
@@ -56,6 +59,10 @@ def for_failure(
     is_in_outage = facts.selection.stream is None and failed.problem.provider in widespread
     if not (is_in_outage and failed.problem.reason in RETRIED_REASONS):
         yield from _to_hurry(facts, failed)
+    # A saga retries some declines. Their records look like those of an outage, but waiting won't end them.
+    is_stuck = (failed.problem.needs_operator or facts.pause) and (not is_in_outage or names_step(failed.problem.key))
+    if failed.problem.reason == "failed" and (is_stuck or facts.selection.stream):
+        yield from _to_do_by_hand(failed.state, "The event's remaining effects then run without waiting for you")
     if not is_in_outage:
         yield from _to_pass(facts, failed)
 
@@ -163,7 +170,10 @@ def to_retry(facts: CursorFacts, position: int | None, purpose: str, reason: str
         if (stop := facts.failure or facts.poll) and (event := facts.stopped_at(stop)):
             stopped_at = event.position
         if facts.waiting.blocked:
-            purpose += f" ({format_count(facts.waiting.blocked, 'failed event')} in all)"
+            stops = (each.failure for each in facts.waiting.first_failures.values())
+            kinds = {kind_label(decode_key(each.key)) for each in stops if each.key and each.reason in RETRIED_REASONS}
+            effects = f", which retries {join_first(sorted(kinds), _KINDS_MAX)}" if kinds else ""
+            purpose += f" ({format_count(facts.waiting.blocked, 'failed event')} in all{effects})"
     elif last := facts.parked.get(position):
         is_accepted = _is_accepted(partial(checks.check_retry, store, name, row, last))
     else:
@@ -181,8 +191,6 @@ def _to_pass(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:
     # The next retry may well succeed, whereas a parked event waits for an operator, and so does a saga's undo.
     is_being_retried = problem.reason in RETRIED_REASONS and not problem.needs_operator and facts.pause is None
     if not is_being_retried:
-        if problem.reason == "failed":
-            yield from _to_do_by_hand(failed.state, "The event's remaining effects then run without waiting for you")
         yield from to_park(facts, problem, failed.state)
     # A dismissal would even drop that undo. Someone who asks about one stream may know that its customer has left.
     if failed.row and failed.row.behind and (facts.selection.stream or not is_being_retried):

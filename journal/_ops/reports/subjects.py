@@ -20,12 +20,12 @@ from msgspec.structs import replace
 
 from journal._base.codec.keys import decode_key
 from journal._base.codec.text import format_count, format_key
-from journal._base.format.records import OperationRecord, StoredEffectEvent
+from journal._base.format.records import UNCERTAIN, VIA_RESOLVE, OperationRecord, StoredEffectEvent
 from journal._base.format.tables import ACCEPTED_LINKS, UNFINISHED_LINKS
 from journal._base.primitives.rows import read_each
 from journal._base.storage import Reader, read_together
 from journal._engine.effects import links
-from journal._engine.effects.ledger import State, is_continued, may_have_happened
+from journal._engine.effects.ledger import State, is_continued, is_saga_undo, may_have_happened
 from journal._engine.log import reading
 from journal._ops.reports import labels
 from journal.errors import JournalError, StoredKey
@@ -63,6 +63,7 @@ class _Subject(NamedTuple):
     name: str
     progress: str = ""
     can_have_undo: bool = True
+    is_saga: bool = False
 
 
 def name_subjects(reader: Reader, lists: Sequence[Sequence[Problem]]) -> list[tuple[Problem, ...]]:
@@ -99,6 +100,8 @@ def _complete(problem: Problem, remedy: Remedy, subjects: dict[_Target, _Subject
     if subject.progress:
         consequence = _CONSEQUENCES[remedy.action].format(undo=", including any undo" if subject.can_have_undo else "")
         purpose += f". {consequence}{subject.progress}"
+        if subject.is_saga and _DROPS in _CONSEQUENCES[remedy.action]:
+            purpose += ". A saga that needs the dropped effects never ends, and stays in Saga.unfinished"
     if problem.count > 1 and remedy.arguments.get("position", 0) == problem.position:
         purpose += f". This only covers 1 of the {problem.count:,} events"
     return replace(remedy, subject=subject.name, purpose=purpose)
@@ -126,8 +129,9 @@ def _read_subject(reader: Reader, target: _Target) -> _Subject:
     progress = ""
     with contextlib.suppress(JournalError):  # A report on a damaged journal must still be shown.
         progress = _read_progress(reader, target, event)
-    name = labels.work_label(event) or f"event {labels.event_name(event)} in stream {event.stream!r}"
-    return _Subject(name, progress, can_have_undo=not labels.is_row(event))
+    work, is_row = labels.work_label(event), labels.is_row(event)
+    name = work or f"event {labels.event_name(event)} in stream {event.stream!r}"
+    return _Subject(name, progress, can_have_undo=not is_row, is_saga=bool(work) and not is_row)
 
 
 def _read_progress(reader: Reader, target: _Target, event: OperationRecord) -> str:
@@ -143,8 +147,8 @@ def _read_progress(reader: Reader, target: _Target, event: OperationRecord) -> s
 
     if labels.is_row(event):  # A later version takes over the effects that an edit has withdrawn.
         left = sorted(read(UNFINISHED_LINKS, related), key=attrgetter("is_finished_failure"))
-    else:  # An event doesn't return to an effect that was handled or unwanted, or whose doubt it has continued past.
-        left = [each for each in read(UNFINISHED_LINKS, own) if not (each.is_finished_failure or is_continued(each))]
+    else:
+        left = [each for each in read(UNFINISHED_LINKS, own) if not _is_passed(each)]
     text = ", if it has any"
     if left:
         doubt = " (which may have happened)" if may_have_happened(left[0]) else ""
@@ -152,6 +156,12 @@ def _read_progress(reader: Reader, target: _Target, event: OperationRecord) -> s
     done = [labels.action_label(decode_key(each.key), event) for each in read(ACCEPTED_LINKS, related)]
     others = " and others" if len(done) > _NAMED_MAX else ""
     return f"{text}. Recorded as done: {', '.join(done[:_NAMED_MAX]) or 'nothing'}{others}"
+
+
+def _is_passed(entry: StoredEffectEvent) -> bool:
+    """Return whether an event won't return to an effect that was handled or unwanted, or whose doubt it may ignore."""
+    is_left_unknown = entry.phase is UNCERTAIN and entry.via is VIA_RESOLVE and not is_saga_undo(decode_key(entry.key))
+    return entry.is_finished_failure or is_continued(entry) or is_left_unknown
 
 
 def _read_some(table: bytes, consumer: str, position: int, reader: Reader) -> list[State]:

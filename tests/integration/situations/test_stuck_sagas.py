@@ -5,14 +5,16 @@ import itertools
 from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
 import journal
-from journal import Retry
+from journal import Retry, Saga, Step, Undo
+from journal.admin import Remedy
 from journal.testing import ManualClock
 from tests.integration.situations.displays import command_line_offer, list_problems
-from tests.integration.situations.orders import DONE, ORDER, STREAM, UNDONE, Provider
+from tests.integration.situations.orders import DONE, ORDER, STREAM, UNDONE, Declined, Provider
 from tests.support import cli  # noqa: F401 - makes each command faster
 from tests.support.threads import wait_until
 
@@ -152,7 +154,64 @@ def take_and_check(shop, point, remedy):
     books = shop.provider.books
     if remedy.action == "dismiss_event":
         assert "drops its remaining effects, including any undo" in remedy.purpose
+        assert "never ends, and stays in Saga.unfinished" in remedy.purpose
         assert books == expected[: len(books)], remedy
+        assert books == expected or point.cancels or shop.saga.unfinished(shop.j)
     else:
         assert books == expected, remedy
         assert shop.saga.unfinished(shop.j) == []
+
+
+REFUND = (STREAM, "undo", "charge")
+
+
+@pytest.mark.parametrize("name", ["declined undo", "uncertain undo"])
+@pytest.mark.parametrize("runner", ["consumer", "cron"])
+def test_saga_is_not_undone_while_an_undo_is_unknown(tmp_path, name, runner):
+    with contextlib.ExitStack() as stack:
+        shop = Shop(tmp_path / "j", stack, POINTS[name], runner)
+        shop.worker.close()
+        before = list(shop.provider.books)
+
+        output = command_line_offer(shop, Remedy("resolve", "", {"key": REFUND}, "no reply", "uncertain")).take()
+
+        assert "its saga can't go on" in output
+        assert "later effects" not in output
+        for _ in ("before the next try", "after it"):
+            [problem] = [each for each in list_problems(shop, STREAM) if each.key == REFUND]
+            assert (problem.reason, problem.needs_operator) == ("uncertain", True)
+            assert "no reply" not in problem.error
+            shop.saga.recover(shop.j, max_sleep=0)
+        assert (shop.saga.get(shop.j, "7").status, shop.provider.books) == ("undoing", before)
+
+        shop.provider.troubles.pop("refund")
+        outcome = "accepted" if "refund" in before else "not-performed"
+        shop.take(Remedy("resolve", "", {"key": REFUND}, "checked", outcome))
+        shop.finish()
+        assert shop.provider.books == UNDONE
+
+
+@pytest.mark.parametrize("stream, stuck_after", [(STREAM, 10), (None, 1)])
+def test_declined_refunds_at_a_named_provider_can_be_done_by_hand(tmp_path, stream, stuck_after):
+    provider = Provider(ship="declined", refund="declined")
+    charge, refund, ship = (partial(provider.send, name) for name in ("charge", "refund", "ship"))
+    steps = [Step("charge", charge, undo=Undo(refund), provider="bank"), Step("ship", ship, undo=None)]
+    saga = Saga("order", dict, steps, permanent=Declined)
+    with journal.open(tmp_path / "j", create=True, state=saga.reducer) as j:
+        shop = SimpleNamespace(j=j, location=tmp_path / "j")
+        for number in "789":
+            saga.start(j, number, ORDER)
+        with saga.consumer(j, retry=Retry(stuck_after=stuck_after, initial=timedelta(days=1))):
+            wait_until(lambda: any(each.reason == "outage" and each.count == 3 for each in list_problems(shop, None)))
+        offers = {remedy.reason: remedy for each in list_problems(shop, stream) for remedy in each.remedies}
+        assert "which retries undo of 'charge'" in offers["the provider is back"].purpose
+
+        command_line_offer(shop, offers["done by hand"]).take()
+
+        counts = {each.reason: each.count for each in list_problems(shop, None)}
+        assert (counts["outage"], counts["resolved"]) == (2, 1)
+        provider.troubles.pop("refund")
+        command_line_offer(shop, offers["the provider is back"]).take()
+        with saga.consumer(j):
+            wait_until(lambda: not saga.unfinished(j))
+        assert provider.books.count("refund") == 2

@@ -81,6 +81,7 @@ def answer_twice(location: Path | str, key: journal.Key, answer: str) -> str:
     with journal.open(location, create=True) as j:
         site = create_app(j, authorize=lambda _: "ana", allow_writes=True)
         text = TestClient(site, base_url="http://localhost").get("/effect", params={"key": json.dumps(key)}).text
+        may_have_happened = j.admin.describe_effect(key).may_have_happened
     labels = dict(re.findall(r'name="action" value="([\w-]+)" required>\s*(.*)', html.unescape(text)))
     command = answer_command(location, key, answer)
     preview = run(*command, "--dry-run")
@@ -88,10 +89,13 @@ def answer_twice(location: Path | str, key: journal.Key, answer: str) -> str:
         assert answer not in labels
         return ""
     (promise,) = re.findall("It will .*", preview.stderr)
-    # If two answers have the same consequence, the page offers one of them.
-    label = labels.get(answer) or next(labels[other] for other in EITHER if other in labels)
-    assert promise in label
-    assert (": resend" in label) == ("will be sent" in promise)
+    if answer == "uncertain" and not may_have_happened:
+        assert answer not in labels
+    else:
+        # If two answers have the same consequence, the page offers one of them.
+        label = labels.get(answer) or next(labels[other] for other in EITHER if other in labels)
+        assert promise in label
+        assert (": resend" in label) == ("will be sent" in promise)
 
     result = run(*command)
     assert (result.exit_code, promise in result.stderr) == (0, True)
