@@ -271,7 +271,7 @@ def kill_worker(trouble: Trouble, service: Service) -> None:
             worker.run("from tests.integration.situations.service import *")
             runner = "CONCURRENT" if service.runner is CONCURRENT else "SINGLE"
             worker.run(f"service = Service(Path({str(killed)!r}), {str(killed / 'journal')!r}, {runner})")
-            worker.run("service.retry = Retry(stuck_after=1_000, initial=365 * DAY)")
+            worker.run("service.retry = Retry(stuck_after=1_000, initial=365 * troubles.DAY)")
             worker.run(f"service.fail(troubles.{trouble.name.upper()})")
     shutil.copytree(killed / "journal", service.location, dirs_exist_ok=True)
     service.open()
