@@ -82,8 +82,9 @@ def _for_effect(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:
     if problem.key is None or state is None or ledger.record_of(state) is None:
         return
     match problem.reason:
-        case "uncertain" | "proof-rejected" if was_resent(facts.store, state):
-            # A resolution must name the new attempt, which the operator's earlier check doesn't cover.
+        case "uncertain" | "proof-rejected" if was_resent(facts.store, state) or ledger.is_found(state.record):
+            # A resolution must name a new attempt, which the operator's earlier check doesn't cover. A found result
+            # can be accepted as it is.
             yield from for_attempt(facts.store, facts.survey.indexes, state)
         case "uncertain":
             yield Remedy("resolve", "To record the outcome of {subject}", {"key": problem.key}, CHECKED)
