@@ -11,6 +11,7 @@ from typing import Any, Final, NoReturn
 from msgspec.structs import replace
 
 from journal._base.primitives.validation import exception_types
+from journal._engine.effects.calls import StrictIntent
 from journal.errors import NotPerformed
 from journal.sagas import decisions, declines
 from journal.sagas.decisions import Decisions, Plan
@@ -73,7 +74,7 @@ class SagaDefinition:
     def step_intent(self, stream: str, step: Step[Any], saga: SagaState[Any], *, may_fail: bool, **more: Any) -> Intent:
         """Return the intent of a step. Unless it `may_fail`, its declines are retried."""
         options = intent_options(step) | more | {"on_uncertain": step.on_uncertain}
-        intent = _new_intent(step_key(stream, step.name), step, (saga,), **options)
+        intent = _new_intent(Intent, step_key(stream, step.name), step, (saga,), **options)
         if may_fail:
             return replace(intent, permanent=self._declines(step), give_up_after=step.give_up_after)
         return declines.retried(intent, self._declines(step))
@@ -83,7 +84,7 @@ class SagaDefinition:
         undo: Any = step.undo
         options = intent_options(undo)
         options["provider"] = undo.provider or step.provider
-        intent = _new_intent(undo_key(stream, step.name), undo, (saga, result), **options)
+        intent = _new_intent(StrictIntent, undo_key(stream, step.name), undo, (saga, result), **options)
         return declines.retried(intent, self._declines(step))
 
     def _declines(self, step: Step[Any]) -> tuple[type[Exception], ...]:
@@ -115,11 +116,13 @@ def intent_options(action: IntentOptions) -> dict[str, Any]:
     return options | {"not_performed": exception_types(action.not_performed, "not_performed")}
 
 
-def _new_intent(key: tuple[str, ...], action: Any, arguments: tuple[object, ...], **options: Any) -> Intent:
+def _new_intent(
+    kind: type[Intent], key: tuple[str, ...], action: Any, arguments: tuple[object, ...], **options: Any
+) -> Intent:
     reconcile = action.reconcile
     if callable(reconcile):  # It needs its own copy, because `run` may follow it in the same turn.
         reconcile = partial(reconcile, *deepcopy(arguments))
-    return Intent(key, partial(action.run, *arguments), reconcile=reconcile, **options)
+    return kind(key, partial(action.run, *arguments), reconcile=reconcile, **options)
 
 
 def _applies(step: AnyStep, value: object) -> bool:

@@ -370,11 +370,6 @@ def awaits_resolution(entry: records.StoredEffectEvent) -> bool:
     return entry.phase is records.UNCERTAIN and entry.via is not records.VIA_RESOLVE and entry.reason != CONTINUED
 
 
-def is_saga_undo(key: object) -> bool:
-    """Return whether a decoded key is that of a saga's undo, which its event never passes with an unknown outcome."""
-    return isinstance(key, tuple) and len(key) == 3 and key[1] == "undo" and "/" in str(key[0])
-
-
 def is_continued(entry: records.StoredEffectEvent) -> bool:
     """Return whether an effect of a named consumer has become uncertain, and its intent lets the event continue."""
     # An operator's reason can be any text.

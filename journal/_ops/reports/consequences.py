@@ -16,11 +16,10 @@ from journal._base.codec.text import shell_word
 from journal._base.format.records import UNWANTED
 from journal._engine.consumers.repairs import cursor_actions
 from journal._engine.effects.after_restore import logged_effects
-from journal._engine.effects.ledger import is_saga_undo
 from journal._engine.log import reading
 from journal._engine.log.cursors import read_row
 from journal._ops.reports.effect_states import GONE_ADVICE, state_of
-from journal._ops.reports.labels import read_event
+from journal._ops.reports.labels import names_undo, read_event
 from journal._ops.reports.permanent_failures import ConsumedEvent, consumed_event, read_progress
 from journal._ops.reports.rows import describe_hold, find_held
 from journal._ops.reports.waiting import FailedRetries
@@ -63,7 +62,7 @@ def has_logged_success(store: storage.Store, effect: EffectDetail) -> bool:
 
 def can_stay_unknown(effect: EffectDetail) -> bool:
     """Return whether to offer "cannot be determined". It's untrue of a certain failure, and doesn't help an undo."""
-    return effect.may_have_happened and not is_saga_undo(effect.record.key)
+    return effect.may_have_happened and not names_undo(effect.record.key)
 
 
 class Forecast:
@@ -78,7 +77,7 @@ class Forecast:
         """Return what follows if `Admin.resolve` accepts these arguments now."""
         if effect.record.phase == "accepted":
             return Consequence(f"It will not be sent, but its result is replaced. {CORRECTION_WARNING}")
-        if isinstance(outcome, Uncertain) and is_saga_undo(effect.record.key):
+        if isinstance(outcome, Uncertain) and names_undo(effect.record.key):
             return Consequence("It will not be sent, and its saga can't go on until you record whether it happened.")
         if not isinstance(outcome, NotPerformed | Uncertain):
             return Consequence("It will not be sent.")
@@ -114,13 +113,14 @@ class Forecast:
             return False, f"until you also retry its row with `{command}`, because the row was {describe_hold(hold)}"
         if hold and not (resend and hold.position == event.position):
             return False, f"until you also retry its row, which was {describe_hold(hold)}"
+        if_given = f"{_IF_GIVEN}. That overrides the park: the row was {describe_hold(hold)}" if hold else _IF_GIVEN
         if not event.later_events:
-            return (True, _IF_GIVEN) if resend or event.state in _PENDING else (False, "until you also retry its row")
+            return (True, if_given) if resend or event.state in _PENDING else (False, "until you also retry its row")
         if (stored := read_event(self._store, latest.position)) and stored.payload == b"null":
             return False, "with this data, because its row has been removed since"
         if read_progress(self._store, event.consumer, latest.position, self._indexes) not in _PENDING:
             return False, "until you edit its row again, because the row's latest version has already had its turn"
-        return True, f"as the row's latest version asks for it, and not with the earlier data, {_IF_GIVEN}"
+        return True, f"as the row's latest version asks for it, and not with the earlier data, {if_given}"
 
     def _for_consumer(self, event: ConsumedEvent, stream: str | None, *, resend: bool) -> tuple[bool, str]:
         if event.state not in _PENDING and not resend:

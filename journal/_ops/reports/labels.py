@@ -117,6 +117,11 @@ def _step_label(key: StoredKey) -> str:
     return f"{_SAGA_ACTIONS[str(key[1])][0]} {key[2]!r}"
 
 
+def names_undo(key: StoredKey | None) -> bool:
+    """Return whether a key looks like that of a saga's undo, which its event never passes with an unknown outcome."""
+    return key is not None and names_step(key) and key[1] == "undo"
+
+
 def names_step(key: StoredKey | None) -> bool:
     """Return whether a key looks like that of a saga's step or undo."""
     return isinstance(key, tuple) and len(key) == 3 and key[1] in _SAGA_ACTIONS and "/" in str(key[0])

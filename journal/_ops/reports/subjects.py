@@ -25,7 +25,7 @@ from journal._base.format.tables import ACCEPTED_LINKS, UNFINISHED_LINKS
 from journal._base.primitives.rows import read_each
 from journal._base.storage import Reader, read_together
 from journal._engine.effects import links
-from journal._engine.effects.ledger import State, is_continued, is_saga_undo, may_have_happened
+from journal._engine.effects.ledger import State, is_continued, may_have_happened
 from journal._engine.log import reading
 from journal._ops.reports import labels
 from journal.errors import JournalError, StoredKey
@@ -160,7 +160,9 @@ def _read_progress(reader: Reader, target: _Target, event: OperationRecord) -> s
 
 def _is_passed(entry: StoredEffectEvent) -> bool:
     """Return whether an event won't return to an effect that was handled or unwanted, or whose doubt it may ignore."""
-    is_left_unknown = entry.phase is UNCERTAIN and entry.via is VIA_RESOLVE and not is_saga_undo(decode_key(entry.key))
+    is_left_unknown = (
+        entry.phase is UNCERTAIN and entry.via is VIA_RESOLVE and not labels.names_undo(decode_key(entry.key))
+    )
     return entry.is_finished_failure or is_continued(entry) or is_left_unknown
 
 

@@ -110,6 +110,16 @@ def test_parked_row_stays_parked_after_a_resolution_and_names_who_has_parked_it(
     assert script.books == PAID
 
 
+def test_resend_of_a_parked_row_says_whose_park_it_overrides(stage):
+    script = stage()
+    time_out(script, "request lost")
+    script.j.admin.park_event(NAME, script.report.left[0].position, force=True, **HOLD)
+
+    page = read_page(script.service, "/effect", key='["pay","bob"]')
+
+    assert "overrides the park: the row was parked by eve with the reason 'paid by hand'" in page
+
+
 def test_corrected_row_names_who_has_dismissed_it_and_why(stage):
     script = stage()
     script.run(RIGHT, "declined")

@@ -16,6 +16,7 @@ from journal.testing import ManualClock
 from tests.integration.situations.displays import command_line_offer, list_problems
 from tests.integration.situations.orders import DONE, ORDER, STREAM, UNDONE, Declined, Provider
 from tests.support import cli  # noqa: F401 - makes each command faster
+from tests.support.stubs import raising
 from tests.support.threads import wait_until
 
 NEVER_CHARGED = ["reserve", "release", "apologize"]
@@ -189,6 +190,21 @@ def test_saga_is_not_undone_while_an_undo_is_unknown(tmp_path, name, runner):
         shop.take(Remedy("resolve", "", {"key": REFUND}, "checked", outcome))
         shop.finish()
         assert shop.provider.books == UNDONE
+
+
+def test_key_that_only_looks_like_an_undo_is_passed_when_it_is_unknown():
+    key, sent = ("doc/1", "undo", 5), []
+    intents = [
+        journal.Intent(key, raising(TimeoutError()), idempotent=False),
+        journal.Intent("mail", lambda: sent.append(1)),
+    ]
+    with journal.open(":memory:", grace=0) as j:
+        j.append("doc/1", "undone", op_id="1")
+        for _ in range(2):
+            j.recover("editor", intents=lambda _: intents)
+        j.admin.resolve(key, journal.Uncertain(), actor="ann", reason="no reply")
+
+        assert (j.recover("editor", intents=lambda _: intents).stopped, sent) == (None, [1])
 
 
 @pytest.mark.parametrize("stream, stuck_after", [(STREAM, 10), (None, 1)])
