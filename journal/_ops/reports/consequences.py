@@ -19,7 +19,7 @@ from journal._engine.effects.after_restore import logged_effects
 from journal._engine.log import reading
 from journal._engine.log.cursors import read_row
 from journal._ops.reports.effect_states import GONE_ADVICE, state_of
-from journal._ops.reports.labels import names_undo, read_event
+from journal._ops.reports.labels import is_removal, names_undo, read_event
 from journal._ops.reports.permanent_failures import ConsumedEvent, consumed_event, read_progress
 from journal._ops.reports.rows import describe_hold, find_held
 from journal._ops.reports.waiting import FailedRetries
@@ -116,7 +116,7 @@ class Forecast:
         if_given = f"{_IF_GIVEN}. That overrides the park: the row was {describe_hold(hold)}" if hold else _IF_GIVEN
         if not event.later_events:
             return (True, if_given) if resend or event.state in _PENDING else (False, "until you also retry its row")
-        if (stored := read_event(self._store, latest.position)) and stored.payload == b"null":
+        if is_removal(read_event(self._store, latest.position)):
             return False, "with this data, because its row has been removed since"
         if read_progress(self._store, event.consumer, latest.position, self._indexes) not in _PENDING:
             return False, "until you edit its row again, because the row's latest version has already had its turn"

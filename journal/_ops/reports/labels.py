@@ -95,6 +95,11 @@ def is_row(event: OperationRecord) -> bool:
     return _ROW_VERSION.fullmatch(event.op_id) is not None
 
 
+def is_removal(event: OperationRecord | None) -> bool:
+    """Return whether an event is the version that removes a row."""
+    return event is not None and is_row(event) and event.payload == b"null"
+
+
 def work_label(event: OperationRecord) -> str | None:
     """Return the name of the row or the saga to which an event belongs, if its whole stream is one piece of work."""
     if is_row(event):

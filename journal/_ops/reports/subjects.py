@@ -150,7 +150,11 @@ def _read_progress(reader: Reader, target: _Target, event: OperationRecord) -> s
     else:
         left = [each for each in read(UNFINISHED_LINKS, own) if not _is_passed(each)]
     text = ", if it has any"
-    if left:
+    if labels.is_removal(labels.read_event(reader, max(related, default=0))):
+        text = (
+            ", which are only those of its removal. If the row is still wanted, put it back in the list first"
+        )
+    elif left:
         doubt = " (which may have happened)" if may_have_happened(left[0]) else ""
         text = f", starting with {labels.action_label(decode_key(left[0].key), event)}{doubt}"
     done = [labels.action_label(decode_key(each.key), event) for each in read(ACCEPTED_LINKS, related)]

@@ -120,6 +120,23 @@ def test_resend_of_a_parked_row_says_whose_park_it_overrides(stage):
     assert "overrides the park: the row was parked by eve with the reason 'paid by hand'" in page
 
 
+def test_retry_of_a_removed_row_does_not_promise_its_payout(stage):
+    script = stage()
+    time_out(script, "request lost")
+    script.j.admin.park_event(NAME, script.report.left[0].position, force=True, **HOLD)
+    script.run(RIGHT | {"bob": None})
+    offer(script, "resolve", "not-performed").take()
+
+    retry = offer(script, "retry_consumer")
+
+    assert "which are only those of its removal" in retry.text
+    retry.take()
+    script.run(RIGHT | {"bob": None})
+    assert PAY not in script.books
+    script.run(RIGHT)
+    assert script.books == PAID
+
+
 def test_corrected_row_names_who_has_dismissed_it_and_why(stage):
     script = stage()
     script.run(RIGHT, "declined")
