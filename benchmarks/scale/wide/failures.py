@@ -1,42 +1,38 @@
 """A script whose rows fail or get corrected, shared effects, and a consumer with one provider that is down."""
 
-import asyncio
-import logging
-import time
 from collections import Counter
-from collections.abc import Callable
 from contextlib import AsyncExitStack
 from datetime import timedelta
 from functools import partial
 from typing import Any
 
 import journal
-from benchmarks.scale.wide.trial import ASYNC, Trial, done, entered, expect
-from benchmarks.scale.wide.work import WAIT_SECONDS
+from benchmarks.scale.wide.trial import ASYNC, Trial, done, entered, expect, silent_logger, until
 from journal.testing import ManualClock
 
 _SCRIPTS = "`recover` with `keep_going`"
-_ANSWERS = ["deferred", "paid", "rejected", "paid", "paid"]
+ANSWERS = ["deferred", "paid", "rejected", "paid", "paid"]
 """What the bank says to each row, in turn."""
 
 
-class _RejectedError(Exception):
-    pass
+class RejectedError(Exception):
+    """The bank's definite "no"."""
 
 
-def _pay(answer: str) -> str:
+def pay(answer: str) -> str:
+    """Act like a bank that gives one of the `ANSWERS`."""
     if answer == "deferred":
         raise journal.NotPerformed("try again tomorrow")
     if answer == "rejected":
-        raise _RejectedError("no such account")
+        raise RejectedError("no such account")
     return answer
 
 
 def _payouts(trial: Trial, event: journal.Committed) -> list[journal.Intent]:
     answer = event.data.note
-    pay = trial.effect(partial(_pay, answer))
+    send = trial.effect(partial(pay, answer))
     return [
-        journal.Intent(("pay", event.stream), pay, request=answer, permanent=_RejectedError, provider="bank"),
+        journal.Intent(("pay", event.stream), send, request=answer, permanent=RejectedError, provider="bank"),
         journal.Intent(("mail", event.stream), trial.returning("sent"), provider="mail"),
     ]
 
@@ -44,7 +40,7 @@ def _payouts(trial: Trial, event: journal.Committed) -> list[journal.Intent]:
 async def script(trial: Trial) -> None:
     """Run each scenario on one journal, with a cursor of its own."""
     clock = ManualClock()
-    silent = logging.Logger("failures", logging.CRITICAL)  # noqa: LOG001 - not part of the hierarchy
+    silent = silent_logger()
     async with trial.opened(clock=clock, logger=silent) as j:
         await _run_script(trial, j, clock)
         await _share(trial, j)
@@ -61,7 +57,7 @@ async def _store(trial: Trial, j: Any, notes: dict[str, str]) -> list[journal.Co
 
 
 async def _run_script(trial: Trial, j: Any, clock: ManualClock) -> None:
-    answers = {trial.inputs.new_id(): answer for answer in _ANSWERS * (trial.size // len(_ANSWERS))}
+    answers = {trial.inputs.new_id(): answer for answer in ANSWERS * (trial.size // len(ANSWERS))}
     rejected = [row for row, answer in answers.items() if answer == "rejected"]
     deferred = Counter(failed=list(answers.values()).count("deferred"))
 
@@ -99,7 +95,7 @@ async def _consume_in_outage(trial: Trial, j: Any) -> None:
     sent: list[int] = []
 
     def call(event: journal.Committed) -> None:
-        _pay(event.data.note)
+        pay(event.data.note)
         sent.append(event.position)
 
     def intents(event: journal.Committed) -> list[journal.Intent]:
@@ -112,13 +108,5 @@ async def _consume_in_outage(trial: Trial, j: Any) -> None:
     async with AsyncExitStack() as stack:
         with trial.timed("Consumers", "A backlog for three providers, beside one that is down"):
             await stack.enter_async_context(entered(j.consumer("outage", intents=intents, concurrency=8)))
-            await _until(trial, lambda: len(sent) == len(notes) // 2)
-
-
-async def _until(trial: Trial, condition: Callable[[], bool]) -> None:
-    """Poll for a condition. The cursor can't tell, because it stays behind the provider that is down."""
-    sleep: Callable[[float], Any] = asyncio.sleep if trial.interface == ASYNC else time.sleep
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not condition() and time.monotonic() < deadline:
-        await done(sleep(0.002))
-    expect("the other providers' effects have run", condition(), expected=True)
+            # The cursor can't tell, because it stays behind the provider that is down.
+            await until(trial, "the other providers' effects have run", lambda: len(sent) == len(notes) // 2)

@@ -150,6 +150,13 @@ class Inputs:
             lines=[self.line() for _ in range(self._random.choice([1, 1, 2, 3, 8]))],
         )
 
+    def noted_orders(self, notes: list[str]) -> dict[str, Any]:
+        """Return an order with each note, by a new ID. The model must have attributes."""
+        orders = {self.new_id(): self.order() for _ in notes}
+        for order, note in zip(orders.values(), notes, strict=True):
+            order.note = note
+        return orders
+
     def operations(self, count: int, prefix: str = "customer-") -> list[tuple[str, str, Any]]:
         """Return the stream, ID and order of some events. The number of streams and coupons grows with `count`."""
         groups = max(count // ORDERS_PER_CUSTOMER, 1)

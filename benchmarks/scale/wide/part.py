@@ -13,7 +13,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any, NamedTuple
 
-from benchmarks.scale.wide import events, failures, operations, targets, work
+from benchmarks.scale.wide import events, failures, limits, operations, rows, sagas, targets, work
 from benchmarks.scale.wide.models import DATACLASS, MODELS, Inputs, Model
 from benchmarks.scale.wide.trial import ASYNC, SYNC, Row, Trial
 from benchmarks.support import backends, measure
@@ -34,6 +34,9 @@ _CASES = {
     "events": _Case(events.script, [SYNC, ASYNC], MODELS),
     "work": _Case(work.script, [SYNC, ASYNC], [DATACLASS]),
     "failures": _Case(failures.script, [SYNC, ASYNC], [DATACLASS]),
+    "sagas": _Case(sagas.script, [SYNC, ASYNC], [DATACLASS]),
+    "rows": _Case(rows.script, [SYNC, ASYNC], [DATACLASS]),
+    "limits": _Case(limits.script, [SYNC, ASYNC], [DATACLASS]),
     "operations": _Case(operations.script, [SYNC], [DATACLASS]),
 }
 

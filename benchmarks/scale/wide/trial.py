@@ -6,6 +6,7 @@ A script is a coroutine. With `Journal` it never suspends, and runs without an e
 import asyncio
 import gc
 import inspect
+import logging
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
@@ -17,6 +18,7 @@ import journal
 from benchmarks.scale.wide.models import Inputs, Model
 
 SYNC, ASYNC = "`Journal`", "`AsyncJournal`"
+WAIT_SECONDS = 120
 
 
 class Row(NamedTuple):
@@ -65,7 +67,8 @@ class Trial:
     async def opened(self, **options: Any) -> AsyncIterator[Any]:
         """Open the journal with empty caches."""
         open_journal: Any = journal.open_async if self.interface == ASYNC else journal.open
-        async with entered(open_journal(self.location, events=self.model.order, create=True, **options)) as j:
+        options.setdefault("events", self.model.order)
+        async with entered(open_journal(self.location, create=True, **options)) as j:
             yield j
 
     def effect(self, run: Callable[[], Any]) -> Callable[[], Any]:
@@ -101,6 +104,20 @@ async def entered(manager: Any) -> AsyncIterator[Any]:
     else:
         with manager as value:
             yield value
+
+
+async def until(trial: Trial, what: str, condition: Callable[[], bool]) -> None:
+    """Poll for a condition, and end the run if it doesn't come true."""
+    sleep: Callable[[float], Any] = asyncio.sleep if trial.interface == ASYNC else time.sleep
+    deadline = time.monotonic() + WAIT_SECONDS
+    while not condition() and time.monotonic() < deadline:
+        await done(sleep(0.002))
+    expect(what, condition(), expected=True)
+
+
+def silent_logger() -> logging.Logger:
+    """Return a logger for a script whose effects fail on purpose."""
+    return logging.Logger("failures", logging.CRITICAL)  # noqa: LOG001 - not part of the hierarchy
 
 
 def expect(what: str, found: object, expected: object) -> None:

@@ -6,13 +6,11 @@ from functools import partial
 from typing import Any
 
 import journal
-from benchmarks.scale.wide.trial import ASYNC, Trial, done, entered, expect, listed
+from benchmarks.scale.wide.trial import ASYNC, WAIT_SECONDS, Trial, done, entered, expect, listed
 from benchmarks.support.totals import Totals
 from journal.contrib import sql
 from journal.testing import ManualClock
 from tests.support import postgres
-
-WAIT_SECONDS = 120
 
 
 def by_event(run: Callable[[], Any], event: journal.Committed, action: str = "mail") -> list[journal.Intent]:
