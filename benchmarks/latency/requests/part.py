@@ -9,7 +9,7 @@ There are few requests, so p99 is rough. CPU time includes polling and the 0.1 s
 processes, the times include passing each request through a pipe, and the client's CPU time covers both processes.
 
 Both other libraries have a connection for each caller. Plain DBOS records an effect's outcome before the command
-returns, whereas the others can do so during the next command, which favours them in the case `single`.
+returns, whereas the others can do so during the next command, which favours them in the cases `single` and `lone`.
 """
 
 from collections.abc import Iterator
@@ -42,6 +42,8 @@ APART = CASES["fixed"]._replace(requests=40)
 """The load of the case `apart`, whose consumer and read model are in another process than its commands."""
 VARIED_CASES = ("single", "flat")
 """The cases that also run with longer round trips, with slower flushes, and with the commands in a second process."""
+LONE_ROUNDS = 21
+"""The rounds of the case `lone`. One round's ratio can be off by a factor of two, so a few can't show a change."""
 CPU_CASES = (CASES["single"]._replace(requests=100), CASES["flat"])
 """The loads of the case `cpu`."""
 CPU_ROUNDS_FACTOR = 3
@@ -61,11 +63,13 @@ def run(options: measure.Options) -> None:
     """Measure the cases whose names match `--only`."""
     cases = {name: case for name, case in CASES.items() if options.selects(name)}
     compares_cpu = options.baseline and options.selects("cpu")
-    if not (cases or compares_cpu or options.selects("apart")):
+    if not (cases or compares_cpu or options.selects("lone") or options.selects("apart")):
         return
     with systems.started(options) as runners:
         if cases:
             _together(options, runners, cases)
+        if options.selects("lone"):
+            _compare_lone(options, runners)
         if options.selects("apart"):
             _apart(options, runners)
         if compares_cpu:
@@ -95,8 +99,6 @@ def _together(options: measure.Options, runners: dict[System, Runner], cases: di
         _print_case(case, results[case])
     _print_peers(results)
     _print_realistic(results)
-    if "single" in cases:
-        _print_targets(results[cases["single"]])
     if options.baseline:
         _print_baseline(results)
 
@@ -108,6 +110,36 @@ def _run_round(system: System, runner: Runner, cases: list[Case]) -> dict[Case, 
     remote_checkout = runner.checkout if system.store in IN_ONE_PROCESS else None
     with runner.new_location() as location:
         return runner.process.submit(load.run_round, library, location, cases, server_cpu, remote_checkout).result()
+
+
+def _compare_lone(options: measure.Options, runners: dict[System, Runner]) -> None:
+    """Compare a lone request on PostgreSQL with that of DBOS, while no other library takes a turn."""
+    dbos = System("dbos", "PostgreSQL")
+    if dbos not in runners:
+        return
+    case = CASES["single"]._replace(requests=load.THREADS) if options.quick else CASES["single"]
+    round_count = 1 if options.quick else LONE_ROUNDS
+    versions = [each for each in runners if each.store == dbos.store and each.name not in PEERS]
+    calls = {system: partial(_run_round, system, runners[system], [case]) for system in (*versions, dbos)}
+    rounds = measure.in_rounds(calls, round_count)
+    results = {system: [each[case] for each in rounds[system]] for system in rounds}
+    measure.print_table(
+        f"A lone request on PostgreSQL: the journal's figures divided by those of DBOS, in {round_count} interleaved "
+        f"rounds of {case.requests} requests.",
+        ["System", "Requests per second", "Target", "Median latency", "Target"],
+        [[system.name, *_lone_cells(results[system], results[dbos])] for system in versions],
+    )
+
+
+def _lone_cells(ours: list[Result], theirs: list[Result]) -> list[str]:
+    rates = measure.ratios(_rates(ours), _rates(theirs))
+    latencies = measure.ratios(_median_latencies(ours), _median_latencies(theirs))
+    return [
+        measure.spread(rates, ".2f"),
+        measure.verdict(f"At least {DBOS_RATE_RATIO_MIN}", is_met=median(rates) >= DBOS_RATE_RATIO_MIN),
+        measure.spread(latencies, ".2f"),
+        measure.verdict("Under 1", is_met=median(latencies) < 1),
+    ]
 
 
 def _compare_cpu(options: measure.Options, runners: dict[System, Runner]) -> None:
@@ -240,24 +272,6 @@ def _print_realistic(results: dict[Case, Results]) -> None:
 
 def _median_latencies(rounds: list[Result]) -> list[float]:
     return [median(each.latencies) for each in rounds]
-
-
-def _print_targets(results: Results) -> None:
-    rows = []
-    for store, ours, theirs in _pairs(results, "dbos"):
-        rates = measure.ratios(_rates(ours), _rates(theirs))
-        latencies = measure.ratios(_median_latencies(ours), _median_latencies(theirs))
-        rate_target = latency_target = ""
-        if store == "PostgreSQL":
-            is_fast = median(rates) >= DBOS_RATE_RATIO_MIN
-            rate_target = measure.verdict(f"At least {DBOS_RATE_RATIO_MIN}", is_met=is_fast)
-            latency_target = measure.verdict("Under 1", is_met=median(latencies) < 1)
-        rows.append(
-            [store, measure.spread(rates, ".2f"), rate_target, measure.spread(latencies, ".2f"), latency_target]
-        )
-    if rows:
-        header = ["Store", "Requests per second", "Target", "Median latency", "Target"]
-        measure.print_table("A lone request: the journal's figures divided by those of DBOS.", header, rows)
 
 
 def _milliseconds(case: Case, rounds: list[Result]) -> list[float]:
