@@ -91,7 +91,7 @@ def test_default_suite_compares_with_eventsourcing_if_it_is_installed(tmp_path: 
 @pytest.mark.slow(nightly=True)
 @pytest.mark.usefixtures("postgres_server")
 def test_requests_part_compares_a_whole_request_with_both_peers() -> None:
-    command = [sys.executable, "-m", "benchmarks", "latency.requests", "--quick", "--only", "single"]
+    command = [sys.executable, "-m", "benchmarks", "latency.requests", "--quick", "--only", "single|lone"]
     everywhere = {"journal", "eventsourcing", "eventsourcing with intents"}
 
     output = subprocess.check_output(command, cwd=ROOT, text=True)
@@ -101,7 +101,7 @@ def test_requests_part_compares_a_whole_request_with_both_peers() -> None:
         assert compared_rows(output, "One at a time", store) == everywhere | {"dbos"}
     for store in ("PostgreSQL, two processes", "realistic, two processes"):
         assert compared_rows(output, "One at a time", store) == everywhere | {"dbos with a queue"}
-    assert compared_rows(output, "A lone request", "At least 2: ") == {"PostgreSQL"}
+    assert compared_rows(output, "A lone request", "At least 2: ") == {"journal"}
     for expectation in ("At least 3: ", "At least 1: "):
         assert compared_rows(output, "With a realistic disk", expectation) == {"One at a time"}
     _, realistic_commit_ms = re.findall(r"One commit took ([\d.]+) ms", output)
@@ -244,10 +244,10 @@ def test_recover_part_compares_each_workload_with_the_baseline(tmp_path: Path) -
 
     output = subprocess.check_output([sys.executable, "-m", "benchmarks", *arguments], cwd=ROOT, text=True)
 
-    assert len(compared_rows(output, "Events per second")) == 7
+    assert len(compared_rows(output, "Events per second")) == 8
     assert compared_rows(output, "CPU time") == {"An instant effect", "An effect of 20 ms"}
     assert compared_rows(output, "Commits to") == {"One event at a time"}
-    assert output.count(": met") + output.count(": **missed**") == 10
+    assert output.count(": met") + output.count(": **missed**") == 11
 
 
 @pytest.mark.slow(nightly=True)
@@ -307,6 +307,7 @@ def test_wide_part_reports_each_interface_and_model(tmp_path: Path) -> None:
     assert {row[3] for row in rows} == {"`Journal`", "`AsyncJournal`", "Command line", "Web interface", "Metrics"}
     assert {row[4] for row in rows} == {"dict", "dataclass", "struct", "pydantic"}
     assert compared_rows(output, "`events`", "a known exception") == {"A growing state"}
+    assert {row[1] for row in rows} >= {"`Saga`", "`run_rows`", "`preview_rows`", "`rate_limits`"}
     assert "At least 0.55: " in output
 
 

@@ -13,8 +13,8 @@ SAMPLES_PER_ROUND = 2
 QUICK_EVENTS = 2
 CPU_RATIO_MAX = 1.25
 RATE_RATIOS_MIN = {
-    "LMDB": {"ordered": 0.9, "consume": 0.9, "instant": 0.5, "settled": 0.5},
-    "PostgreSQL": {"ordered": 0.9, "consume": 0.9},
+    "LMDB": {"ordered": 0.9, "consume": 0.9, "streams": 0.95, "instant": 0.5, "settled": 0.5},
+    "PostgreSQL": {"ordered": 0.9, "consume": 0.9, "streams": 0.95},
 }
 
 
@@ -35,6 +35,7 @@ WORKLOADS = {
     "Settled events, one worker": Workload("settled", 500, 1),
     f"Settled events, {WORKERS} workers": Workload("settled", 500, WORKERS),
     f"A consumer, effects of 20 ms, {WORKERS} workers": Workload("consume", 960, WORKERS, EFFECT_SECONDS),
+    f"A consumer, instant effects in {sampler.STREAMS} streams, INFO logging": Workload("streams", 500, WORKERS),
     "An instant effect": Workload("live", 20, WORKERS),
     "An effect of 20 ms": Workload("live", 20, WORKERS, EFFECT_SECONDS),
     "One event at a time": Workload("commits", 20, WORKERS, EFFECT_SECONDS),
@@ -67,8 +68,8 @@ def _print_tables(options: measure.Options, backend: Backend) -> None:
                 rate_rows.append([label, *_rate_cells(costs[old], costs[new], ratio_min)])
     columns = ["Now", "Baseline", measure.RATIO_COLUMN, "Target"]
     measure.print_aligned(
-        "Events per second in `recover` or a consumer, for streams with a charge and a refund. Logging is off."
-        " Higher is better."
+        "Events per second in `recover` or a consumer. Higher is better."
+        "\nUnless a row says otherwise, each stream has a charge and a refund, and logging is off."
         "\nEffects take 20 ms, unless they are instant or already settled. A consumer is timed until it has saved"
         " its cursor. The two versions take turns, and can use every core.",
         ["Backlog", *columns],

@@ -8,17 +8,19 @@ import itertools
 import json
 import logging
 import sys
+import tempfile
 import threading
 import time
 from collections import defaultdict
-from collections.abc import Callable, Generator
-from contextlib import closing
+from collections.abc import Callable, Generator, Iterator
+from contextlib import closing, contextmanager
 from functools import partial
 
 import journal
 
 Samples = Generator[float, None, None]
 STEPS = ["charge", "refund"]
+STREAMS = 100
 LIVE_PER_SECOND = 50
 TIMEOUT_SECONDS = 60
 SETUP_WORKERS = 32
@@ -89,6 +91,39 @@ def _consumed(j: journal.Journal, events: int, workers: int, effect_seconds: flo
         yield seconds / events
 
 
+def _in_streams(j: journal.Journal, events: int, workers: int, _effect_seconds: float) -> Samples:
+    """Yield a consumer's times for instant effects in streams that take turns, as in the default suite."""
+    sent: list[journal.Committed] = []
+    intents = partial(_intents, sent.append)
+    with _info_lines():
+        for sample in itertools.count():
+            stored = j.append_across((f"{sample}-{number % STREAMS}", str(number), 1) for number in range(events))
+            started = time.perf_counter()
+            with j.consumer("bank", intents=intents, start="beginning", concurrency=workers):
+                j.wait_for_cursor("bank", stored[-1].position, timeout=TIMEOUT_SECONDS)
+            seconds = time.perf_counter() - started
+            if sorted(event.position for event in sent) != [event.position for event in stored]:
+                raise RuntimeError("an effect was repeated or lost")
+            sent.clear()
+            yield seconds / events
+
+
+@contextmanager
+def _info_lines() -> Iterator[None]:
+    logger = logging.getLogger("journal")
+    level = logger.level
+    with tempfile.TemporaryFile("w", encoding="utf-8") as file:
+        handler = logging.StreamHandler(file)
+        handler.setFormatter(logging.Formatter(logging.BASIC_FORMAT))
+        logger.addHandler(handler)
+        logger.setLevel(logging.INFO)
+        try:
+            yield
+        finally:
+            logger.setLevel(level)
+            logger.removeHandler(handler)
+
+
 def _settled(j: journal.Journal, events: int, workers: int, effect_seconds: float) -> Samples:
     cursor = _store_backlog(j, events)
     _recover_seconds(j, cursor, SETUP_WORKERS, effect_seconds, expected=events)
@@ -140,6 +175,7 @@ def main() -> None:
         "instant": _backlog,
         "settled": _settled,
         "consume": _consumed,
+        "streams": _in_streams,
         "live": _live,
         "commits": _commits,
     }
