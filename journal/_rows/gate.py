@@ -135,8 +135,10 @@ class RowGate:
 
     def _is_carried_on(self, outdated: Committed, call: EffectCall) -> Steps[bool]:
         """Return whether the next effect of the row's latest version is the same request as an outdated one's."""
+        if call.request is None:
+            return False
         latest = yield from Read(partial(self._read_latest, outdated), is_long=True)
-        if call.request is None or latest is None or (yield from self._find_obstacle(latest)):
+        if latest is None or (yield from self._find_obstacle(latest)):
             return False
         successor = None
         with contextlib.suppress(Exception):  # That version's own turn reports an error of its `intents`.
