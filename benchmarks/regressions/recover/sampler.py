@@ -94,7 +94,11 @@ def _consumed(j: journal.Journal, events: int, workers: int, effect_seconds: flo
 def _in_streams(j: journal.Journal, events: int, workers: int, _effect_seconds: float) -> Samples:
     """Yield a consumer's times for instant effects in streams that take turns, as in the default suite."""
     sent: list[journal.Committed] = []
-    intents = partial(_intents, sent.append)
+
+    def send(event: journal.Committed) -> None:
+        sent.append(event)
+
+    intents = partial(_intents, send)
     with _info_lines():
         for sample in itertools.count():
             stored = j.append_across((f"{sample}-{number % STREAMS}", str(number), 1) for number in range(events))
