@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
-from itertools import chain
+from itertools import zip_longest
 from typing import Final
 
 from msgspec.structs import replace
 
 from journal._base.codec.text import format_count, one_line, truncate
+from journal._base.primitives.rows import read_each
+from journal._base.storage import Store
 from journal._base.support.times import to_datetime
 from journal._engine.log.cursors import keeps_going
 from journal._ops.reports import remedies
@@ -64,10 +66,14 @@ def find_parked(facts: CursorFacts, parked: tuple[CursorAction, ...]) -> Iterato
     behind = Counter(last.waits_for for last in parked)
     selected = [last for last in parked if facts.selection.includes(last.stream)]
     selected.sort(key=lambda last: not needs_operator(last) and last.at > long_ago)
-    for number, last in enumerate(selected):
-        offers = remedies.for_parked(facts, last, blocks_retries=last.position in behind)
-        if number == 0 and facts.selection.stream is None:
-            offers = chain(offers, _for_all(facts.name, parked))
+
+    def read_offers(store: Store, last: CursorAction) -> list[Remedy]:
+        return list(remedies.for_parked(facts, store, last, blocks_retries=last.position in behind))
+
+    offered = list(read_each(facts.store, read_offers, selected[: facts.selection.limit]))
+    if offered and facts.selection.stream is None:
+        offered[0] += _for_all(facts.name, parked)
+    for last, offers in zip_longest(selected, offered):
         is_left_by_script = keeps_going(facts.row) and last.action != "retry"
         yield facts.problem(
             *_PROBLEMS[last.action],
@@ -84,7 +90,7 @@ def find_parked(facts: CursorFacts, parked: tuple[CursorAction, ...]) -> Iterato
                 f"It is blocked by the failed retry at position {last.waits_for}." if last.waits_for else None,
                 _OVERDUE_ADVICE if last.at <= long_ago else None,
             ),
-            remedies=tuple(offers) if number < facts.selection.limit else (),  # Their checks take some reads.
+            remedies=tuple(offers or ()),
         )
 
 

@@ -100,7 +100,7 @@ def _for_effect(facts: CursorFacts, failed: FailedEvent) -> Iterator[Remedy]:
             yield to_resolve(state, "accepted", "If {subject} has happened, even by hand")
             other = state.record.consumer
             purpose = f"To send it after all, let {other!r} retry {{subject}}"
-            yield from to_revive(facts, other, state.record.event_position, purpose)
+            yield from to_revive(facts.store, facts.survey.indexes, other, state.record.event_position, purpose)
         case _:
             yield to_show(problem.key)
 
@@ -137,11 +137,12 @@ def to_retire(owner: str) -> Remedy:
     return Remedy("retire_owner", f"Once you are sure that {subject} has ended", {"owner": owner}, subject=subject)
 
 
-def to_revive(facts: CursorFacts, name: str, position: int, purpose: str) -> Iterator[Remedy]:
+def to_revive(
+    store: Store, indexes: cursor_actions.Indexes, name: str, position: int, purpose: str
+) -> Iterator[Remedy]:
     """Offer to retry an event that was parked or dismissed, perhaps in another consumer."""
-    store = facts.store
     row = cursors.read_row(store, name)
-    last = cursor_actions.read_last(store, name, position, facts.survey.indexes)
+    last = cursor_actions.read_last(store, name, position, indexes)
     if row and last and _is_accepted(partial(checks.check_retry, store, name, row, last)):
         yield Remedy("retry_consumer", purpose, {"name": name, "position": position}, "still needed")
 
@@ -242,15 +243,15 @@ def to_park(facts: CursorFacts, problem: Problem, state: ledger.State | None = N
         yield Remedy("park_event", purpose, arguments, "blocks later events")
 
 
-def for_parked(facts: CursorFacts, listed: CursorAction, *, blocks_retries: bool) -> Iterator[Remedy]:
+def for_parked(facts: CursorFacts, store: Store, listed: CursorAction, *, blocks_retries: bool) -> Iterator[Remedy]:
     """Yield the remedies for a parked event."""
     last = facts.parked[listed.position or 0]
     event = {"name": facts.name, "position": last.position}
-    state = ledger.read_effect(facts.store, last.key) if last.key else None
+    state = ledger.read_effect(store, last.key) if last.key else None
     record = ledger.record_of(state)
     in_doubt = record if record and last.action == "failed" and needs_resolution(record) else None
-    can_retry = _is_accepted(partial(checks.check_retry, facts.store, facts.name, facts.row, last))
-    if rejected := checks.read_rejection(facts.store, facts.name, listed.position or 0):
+    can_retry = _is_accepted(partial(checks.check_retry, store, facts.name, facts.row, last))
+    if rejected := checks.read_rejection(store, facts.name, listed.position or 0):
         yield _to_resend(rejected)
         # A retry would stop at that rejection again, so it only helps if the event was parked for an unsent effect.
         can_retry = can_retry and record is not None and record.phase == "failed"
@@ -264,7 +265,7 @@ def for_parked(facts: CursorFacts, listed: CursorAction, *, blocks_retries: bool
         )
         effect = {"key": in_doubt.key, "expected_position": in_doubt.position}
         yield Remedy("resolve", purpose, effect, CHECKED, "uncertain")
-    if _is_accepted(partial(checks.check_dismissal, facts.store, last)):
+    if _is_accepted(partial(checks.check_dismissal, store, last)):
         unblocks = ", which unblocks the retries behind it" if blocks_retries else ""
         yield Remedy("dismiss_event", f"To dismiss {{subject}}{unblocks}", event, "no longer needed")
 

@@ -11,6 +11,8 @@ from journal._base.codec.keys import decode_key, encode_key
 from journal._base.codec.text import format_count, format_key, one_line, truncate
 from journal._base.format.packing import digest
 from journal._base.format.records import UNCERTAIN
+from journal._base.primitives.rows import rehearse
+from journal._base.storage import Store
 from journal._engine.consumers.progress.failures import WAITING, WITHHELD
 from journal._engine.effects import ledger
 from journal._ops.reports import leftovers, remedies
@@ -61,6 +63,7 @@ def find_rows(facts: CursorFacts) -> Iterator[Problem]:
 
 def _problem(facts: CursorFacts, state: RowState, rows: list[LeftRow], *, is_cut: bool) -> Problem:
     listed = rows[: facts.selection.limit]
+    rehearse(facts.store, lambda store, row: list(_offers(facts, store, row)), listed)
     advice = _RUNNING_ADVICE if state == "waiting" and facts.is_running else f"{REMEDIES[state]}."
     return facts.problem(
         _REASONS[state],
@@ -72,7 +75,7 @@ def _problem(facts: CursorFacts, state: RowState, rows: list[LeftRow], *, is_cut
         stream=rows[0].id,
         rows=tuple(_table_row(row) for row in listed),
         advice="\n".join([*omitted(len(rows) - len(listed)), advice]),
-        remedies=tuple(remedy for row in listed for remedy in _offers(facts, row)),
+        remedies=tuple(remedy for row in listed for remedy in _offers(facts, facts.store, row)),
     )
 
 
@@ -82,15 +85,15 @@ def _table_row(row: LeftRow) -> dict[str, object]:
     return {"row": row.id, "effect": effect, "error": truncate(one_line(error or "-"), _ERROR_CHARS_MAX)}
 
 
-def _offers(facts: CursorFacts, row: LeftRow) -> Iterator[Remedy]:
+def _offers(facts: CursorFacts, store: Store, row: LeftRow) -> Iterator[Remedy]:
     """Yield the commands for a row's remedy. Most remedies have none, because they are changes to the list itself."""
-    store, indexes = facts.store, facts.survey.indexes
+    indexes = facts.survey.indexes
     hold = find_held(indexes, facts.name, row.id, row.position + 1, store) if row.id else None
     if row.state == "parked":
         yield _to_dismiss(facts, row, "If {subject} was done by hand", "done by hand")
         purpose = "If {subject} wasn't done by hand, let the next run retry it"
         purpose += f", although it was {describe_hold(hold)}" if hold else ""
-        yield from remedies.to_revive(facts, facts.name, row.position, purpose)
+        yield from remedies.to_revive(store, indexes, facts.name, row.position, purpose)
         return
     state = None if row.key is None else ledger.read_effect(store, encode_key(row.key))
     if state is None or row.state in ("waiting", "missing"):

@@ -11,7 +11,8 @@ from journal._base.codec.keys import encode_key
 from journal._base.format.packing import digest
 from journal._base.format.records import ACCEPTED, UNCERTAIN, VIA_RESOLVE, ActionRow
 from journal._base.primitives import holds
-from journal._base.storage import Reader, read_restored
+from journal._base.primitives.rows import read_each
+from journal._base.storage import Reader, Store, read_restored
 from journal._engine.consumers.progress.failures import WITHHELD
 from journal._engine.consumers.repairs import cursor_actions
 from journal._engine.consumers.repairs.cursor_actions import Indexes, is_hold
@@ -33,23 +34,25 @@ _STATES: Final[dict[str, RowState]] = {
 }
 
 
-def describe_rows(indexes: Indexes, name: str, left: Iterable[Leftover], reader: Reader) -> list[LeftRow]:
+def describe_rows(indexes: Indexes, name: str, left: Iterable[Leftover], store: Store) -> list[LeftRow]:
     """Describe each row by its first entry that needs an operator, or else by its first entry."""
     chosen: dict[str | int, Leftover] = {}
     for item in sorted(left, key=lambda each: (not each.needs_operator, each.position, each.state == "parked")):
         chosen.setdefault(item.stream or item.position, item)  # An erased row has no stream.
     if not chosen:
         return []
-    unfinished = (state.record for state in checks.read_unfinished(reader))
+    store = store.for_report()
+    unfinished = (state.record for state in checks.read_unfinished(store))
     in_doubt = {each.stream_hash for each in unfinished if each.consumer == name and ledger.may_have_happened(each)}
-    halt = _find_halt(indexes, name, reader)
-    rows = []
-    for item in chosen.values():
+    halt = _find_halt(indexes, name, store)
+
+    def describe(reader: Reader, item: Leftover) -> LeftRow:
         row = _describe(indexes, name, item, reader)
         if row.state == "waiting" and (cause := halt or _find_hold(name, item, reader)):
             row = replace(row, state="stuck", error=cause, needs_operator=True)
-        rows.append(replace(row, may_have_happened=digest(row.id.encode()) in in_doubt))
-    return rows
+        return replace(row, may_have_happened=digest(row.id.encode()) in in_doubt)
+
+    return list(read_each(store, describe, chosen.values()))
 
 
 def _find_halt(indexes: Indexes, name: str, reader: Reader) -> str | None:

@@ -151,9 +151,7 @@ def _read_progress(reader: Reader, target: _Target, event: OperationRecord) -> s
         left = [each for each in read(UNFINISHED_LINKS, own) if not _is_passed(each)]
     text = ", if it has any"
     if labels.is_removal(labels.read_event(reader, max(related, default=0))):
-        text = (
-            ", which are only those of its removal. If the row is still wanted, put it back in the list first"
-        )
+        text = ", which are only those of its removal. If the row is still wanted, put it back in the list first"
     elif left:
         doubt = " (which may have happened)" if may_have_happened(left[0]) else ""
         text = f", starting with {labels.action_label(decode_key(left[0].key), event)}{doubt}"

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from journal._base import storage
 from journal._base.format.records import TimerRow
 from journal._base.format.tables import FAILING_TIMERS, HELD_TIMERS, PENDING_TIMERS
+from journal._base.primitives.rows import read_each
 from journal._base.storage import Reader, Store
 from journal._base.support.sizes import SECOND_NS
 from journal._engine.timers import rows
@@ -28,7 +30,7 @@ def summarize(store: Store, now: int, limit: int = _LISTED_MAX) -> TimerStatus:
         earliest=None if earliest is None else describe(earliest, now),
         late_seconds=late_ns / SECOND_NS,
         blocking=[describe(timer, now) for timer in blocking_timers(store, limit)],
-        has_damaged_queue=_has_damaged_queue(store),
+        has_damaged_queue=any(read_each(store, _is_damaged, (PENDING_TIMERS, FAILING_TIMERS, HELD_TIMERS))),
     )
 
 
@@ -40,7 +42,8 @@ def describe_counts(summary: TimerStatus) -> str:
 
 def blocking_timers(reader: Reader, limit: int = _LISTED_MAX) -> list[TimerRow]:
     """Return some of the timers that block their streams, because they are failing or held."""
-    return _first_in_queue(reader, FAILING_TIMERS, limit) + _first_in_queue(reader, HELD_TIMERS, limit)
+    failing, held = read_each(reader, partial(_first_in_queue, limit=limit), (FAILING_TIMERS, HELD_TIMERS))
+    return failing + held
 
 
 def _first_in_queue(reader: Reader, queue: bytes, limit: int) -> list[TimerRow]:
@@ -48,10 +51,6 @@ def _first_in_queue(reader: Reader, queue: bytes, limit: int) -> list[TimerRow]:
     return rows.first_timers(rows.read(reader, streams.values()))
 
 
-def _has_damaged_queue(reader: Reader) -> bool:
-    """Look for a damaged row at the front of each queue, which is where it ends up once its timer is due."""
-    for queue in (PENDING_TIMERS, FAILING_TIMERS, HELD_TIMERS):
-        front = reader.scan(queue, storage.prefix_end(queue), storage.PAGE_RECORDS)
-        if any(rows.is_damaged(row) for row in front):
-            return True
-    return False
+def _is_damaged(reader: Reader, queue: bytes) -> bool:
+    """Look for a damaged row at the front of a queue, which is where it ends up once its timer is due."""
+    return any(map(rows.is_damaged, reader.scan(queue, storage.prefix_end(queue), storage.PAGE_RECORDS)))

@@ -8,7 +8,8 @@ from typing import Final
 
 from journal._base.codec.text import format_second, one_line, truncate
 from journal._base.format.records import FAILED
-from journal._base.storage import prefix_end
+from journal._base.primitives.rows import read_each
+from journal._base.storage import Store, prefix_end
 from journal._engine.consumers.repairs import cursor_actions
 from journal._engine.effects import ledger
 from journal._engine.effects.after_restore import logged_effects
@@ -77,7 +78,7 @@ def _describe_permanent(survey: Survey) -> Iterator[Problem]:
         if state.position not in listed:
             by_consumer[state.record.consumer].append(state)
     for name, states in sorted(by_consumer.items()):
-        effects = [details.effect_detail(survey.store, state, survey.indexes) for state in states[:limit]]
+        effects = list(details.effect_details(survey.store, states[:limit], survey.indexes))
         advice = [ADVICE[each] for each in sorted(set(map(state_of, effects)))]
         purpose = "To see the history of {subject}, and how to resend it"
         remedies = [Remedy("describe_effect", purpose, {"key": effect.record.key}) for effect in effects]
@@ -96,7 +97,7 @@ def _describe_permanent(survey: Survey) -> Iterator[Problem]:
             consumer=name or None,
             error=effects[0].cause,
             key=effects[0].record.key,
-            rows=tuple(_row_of(survey, effect) for effect in effects),
+            rows=tuple(read_each(survey.store, _row_of, effects)),
             advice="\n".join([*omitted(len(states) - len(effects)), *advice]),
             remedies=tuple(remedies),
         )
@@ -108,12 +109,12 @@ def _has_more_failures(survey: Survey, count: int) -> bool:
     return len(failed) > count
 
 
-def _row_of(survey: Survey, effect: EffectDetail) -> dict[str, object]:
+def _row_of(store: Store, effect: EffectDetail) -> dict[str, object]:
     record = effect.record
     error = truncate(one_line(effect.cause or ""), _ERROR_CHARS_MAX)
-    if logged_effects.has_lost_success(survey.store, record.key):
+    if logged_effects.has_lost_success(store, record.key):
         error += f". {_LOST_SUCCESS}"
-    label = labels.effect_label(survey.store, record.key)
+    label = labels.effect_label(store, record.key)
     return {"effect": label, "failed": f"{format_second(record.last_at)} UTC", "group": effect.group, "error": error}
 
 
