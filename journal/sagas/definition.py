@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from copy import deepcopy
 from dataclasses import fields
 from functools import partial
@@ -17,6 +17,7 @@ from journal.sagas import decisions, declines
 from journal.sagas.decisions import Decisions, Plan
 from journal.sagas.declarations import IntentOptions, SagaState, Step, Undo, Wait
 from recovery import Intent
+from recovery.chains import ChainedIntent
 from recovery.intents import ExceptionTypes
 
 AnyStep = Step[Any] | Wait[Any]
@@ -71,10 +72,12 @@ class SagaDefinition:
         step = self.by_name.get(name)
         return step is not None and (role == _role_of(step) or (role in _PLAIN_ROLES and isinstance(step, Step)))
 
-    def step_intent(self, stream: str, step: Step[Any], saga: SagaState[Any], *, may_fail: bool, **more: Any) -> Intent:
-        """Return the intent of a step. Unless it `may_fail`, its declines are retried."""
+    def step_intent(
+        self, stream: str, step: Step[Any], new_state: Callable[[], SagaState[Any]], *, may_fail: bool, **more: Any
+    ) -> Intent:
+        """Return a step's intent. Each function gets a `new_state`. Unless it `may_fail`, its declines are retried."""
         options = intent_options(step) | more | {"on_uncertain": step.on_uncertain}
-        intent = _new_intent(Intent, step_key(stream, step.name), step, (saga,), **options)
+        intent = _new_intent(ChainedIntent, step_key(stream, step.name), step, lambda: (new_state(),), **options)
         if may_fail:
             return replace(intent, permanent=self._declines(step), give_up_after=step.give_up_after)
         return declines.retried(intent, self._declines(step))
@@ -84,7 +87,9 @@ class SagaDefinition:
         undo: Any = step.undo
         options = intent_options(undo)
         options["provider"] = undo.provider or step.provider
-        intent = _new_intent(StrictIntent, undo_key(stream, step.name), undo, (saga, result), **options)
+        intent = _new_intent(
+            StrictIntent, undo_key(stream, step.name), undo, lambda: deepcopy((saga, result)), **options
+        )
         return declines.retried(intent, self._declines(step))
 
     def _declines(self, step: Step[Any]) -> tuple[type[Exception], ...]:
@@ -117,12 +122,16 @@ def intent_options(action: IntentOptions) -> dict[str, Any]:
 
 
 def _new_intent(
-    kind: type[Intent], key: tuple[str, ...], action: Any, arguments: tuple[object, ...], **options: Any
+    kind: type[Intent],
+    key: tuple[str, ...],
+    action: Any,
+    new_arguments: Callable[[], tuple[object, ...]],
+    **options: Any,
 ) -> Intent:
     reconcile = action.reconcile
     if callable(reconcile):  # It needs its own copy, because `run` may follow it in the same turn.
-        reconcile = partial(reconcile, *deepcopy(arguments))
-    return kind(key, partial(action.run, *arguments), reconcile=reconcile, **options)
+        reconcile = partial(reconcile, *new_arguments())
+    return kind(key, partial(action.run, *new_arguments()), reconcile=reconcile, **options)
 
 
 def _applies(step: AnyStep, value: object) -> bool:

@@ -16,6 +16,10 @@ from recovery import Settled
 def start(j: Journal, saga: SagaDefinition, stream: str, value: object, actor: str) -> None:
     """Store a saga's first event, unless it has one. Raise `IdentityConflictError` if that has another input."""
     storage.require_cursor(j, saga)
+    _append_first(j, saga, stream, value, actor)
+
+
+def _append_first(j: Journal, saga: SagaDefinition, stream: str, value: object, actor: str) -> None:
     try:
         j.append(stream, saga.first_event(value), op_id="started", actor=actor, expected=0)
     except (IdentityConflictError, SequenceConflictError, Refused) as error:
@@ -29,8 +33,13 @@ def start(j: Journal, saga: SagaDefinition, stream: str, value: object, actor: s
 
 def begin(j: Journal, saga: SagaDefinition, stream: str, value: object, actor: str) -> int | SagaState[Any]:
     """Start a saga. Return the cursor from which to recover its stream, or its state if nothing may run here."""
-    start(j, saga, stream, value, actor)
-    cursor = storage.read_cursor(j, saga, stream)
+    storage.check_reducer(j, saga)
+    cursor = storage.read_cursor(j, saga, stream)  # Usually, this one read also shows that the cursor exists.
+    if cursor is None:
+        storage.require_cursor(j, saga)
+    _append_first(j, saga, stream, value, actor)
+    if cursor is None:  # The cursor is new, or this request may have ended a restore's hold.
+        cursor = storage.read_cursor(j, saga, stream)
     return states.read_state(j, saga, stream, j.load(stream).state) if cursor is None else cursor
 
 

@@ -95,18 +95,21 @@ class Saga(Generic[T]):
         stream = self.reducer.stream(id)
         if isinstance(j, AsyncJournal):
             return self._run_async(j, stream, input, actor)
-        intents = partial(turns.intents, j, self._definition, None)
+        done: list[SagaState[T]] = []
+        intents = partial(turns.intents, j, self._definition, None, on_done=done.append)
         step = running.begin(j, self._definition, stream, input, actor)
         while isinstance(step, int):
-            step = running.go_on(j, self._definition, stream, j.recover(step, intents=intents, stream=stream))
+            settled = j.recover(step, intents=intents, stream=stream)
+            step = done[0] if done else running.go_on(j, self._definition, stream, settled)
         return step
 
     async def _run_async(self, j: AsyncJournal, stream: str, value: T, actor: str) -> SagaState[T]:
-        intents = _without_thread(partial(turns.intents, j.sync, self._definition, None))
+        done: list[SagaState[T]] = []
+        intents = _without_thread(partial(turns.intents, j.sync, self._definition, None, on_done=done.append))
         step = await _call(j, running.begin, self._definition, stream, value, actor)
         while isinstance(step, int):
             settled = await j.recover(step, intents=intents, stream=stream)
-            step = await _call(j, running.go_on, self._definition, stream, settled)
+            step = done[0] if done else await _call(j, running.go_on, self._definition, stream, settled)
         state: SagaState[T] = step
         return state
 

@@ -10,8 +10,10 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
+from journal._engine.consumers.events.stream_conditions import StreamCondition
 from journal.errors import EffectFailedError, EffectPrunedError, EffectUnresolvedError, RetryAfter
 from journal.sagas import decisions, states
 from journal.sagas.decisions import Decisions, SagaEvent, decide
@@ -24,12 +26,16 @@ from recovery import Execute, Intent
 Items = Iterator[Intent | Execute]
 CallPoll = Callable[[Callable[[SagaState[Any]], object], SagaState[Any]], object]
 """Calls a poll, and waits for its result if it's a coroutine function."""
+OnDone = Callable[[SagaState[Any]], None]
 
 
 def intents(
-    j: Journal, saga: SagaDefinition, call_poll: CallPoll | None, event: Committed
+    j: Journal, saga: SagaDefinition, call_poll: CallPoll | None, event: Committed, *, on_done: OnDone | None = None
 ) -> Iterable[Intent | Execute]:
-    """Return an event's effects. Without `call_poll`, polling is left to another reader of the event."""
+    """Return an event's effects. Without `call_poll`, polling is left to another reader of the event.
+
+    If the turn runs a saga's last step and leaves nothing to do, `on_done` gets the final state.
+    """
     if not event.stream.startswith(saga.reducer.prefix):
         return []
     if event.epoch > 1:  # The old results would be reused, so a refunded order could ship without a charge.
@@ -41,19 +47,19 @@ def intents(
         return []
     if kind == "waiting" and (call_poll is None or _has_no_poll(saga.by_name.get(name))):
         return []
-    return _run_turn(j, saga, call_poll, event)
+    return _run_turn(j, saga, call_poll, event, on_done)
 
 
 def _has_no_poll(step: object) -> bool:
     return isinstance(step, Wait) and step.poll is None
 
 
-def _run_turn(j: Journal, saga: SagaDefinition, call_poll: Any, event: Committed) -> Items:
+def _run_turn(j: Journal, saga: SagaDefinition, call_poll: Any, event: Committed, on_done: OnDone | None) -> Items:
     """Do the reading in a generator, which runs in the event's worker and so doesn't delay other sagas."""
     turn = _SagaTurn(j, saga, event.stream)
     kind, name = event.data.kind, event.data.step
     if kind in ("started", "resumed", "skipped"):
-        yield from turn.run_steps(after=name)
+        yield from turn.run_steps(after=name, on_done=on_done)
     elif kind == "waiting":
         yield turn.poll(name, call_poll)
     elif kind == "cancelled":
@@ -69,16 +75,21 @@ class _SagaTurn:
         self._j = j
         self._saga = saga
         self._stream = stream
-        self._state: Decisions[Any] = j.load(stream).state
+        loaded = j.load(stream)
+        self._state: Decisions[Any] = loaded.state
+        false_at = loaded.sequence if self._state.status == "running" else None
+        self._condition = StreamCondition(lambda: bool(j.load(stream).state.is_cancelled), stream, false_at)
         self._steps = saga.steps_for(stream, self._state)
         self._names = list(self._state.steps)
         self._results: dict[str, Any] = {}
         self._read_count = 0  # how many of `_names` have been read for `_results`
+        self._fresh_results: dict[str, Callable[[], object]] = {}  # of the steps that have run in this turn
 
-    def run_steps(self, *, after: str | None) -> Items:
+    def run_steps(self, *, after: str | None, on_done: OnDone | None) -> Items:
         """Yield the steps that follow another, up to the next `Wait` or the end."""
         roles = list(self._state.steps.values())
         point_of_no_return = roles.index("impossible") if "impossible" in roles else len(roles)
+        is_chained = False
         for index in range(self._names.index(after) + 1 if after else 0, len(roles)):
             step = self._steps[self._names[index]]
             may_fail = index <= point_of_no_return or step.optional
@@ -89,22 +100,57 @@ class _SagaTurn:
                 return
             if index == point_of_no_return:
                 yield decide(self._stream, SagaEvent("committed", step.name))
-            yield self._step_intent(step, may_fail=may_fail)
-        yield decide(self._stream, self._state.ending("done"))
+                # Only count that event if it's new. Otherwise, the next sequence may be that of a cancellation.
+                if self._state.committed is None and self._condition.false_at is not None:
+                    self._condition.false_at += 1
+            has_next = index + 1 not in (point_of_no_return, len(roles)) and self._may_come_early(index + 1)
+            yield self._step_intent(step, may_fail=may_fail, is_chained=is_chained, has_next=has_next)
+            is_chained = has_next
+        ending = self._state.ending("done")
+        yield decide(self._stream, ending)
+        if on_done is not None and ending.step is None and self._names and self._names[-1] in self._fresh_results:
+            self._read_results(len(roles))
+            on_done(states.copy_for(self._stream, self._state, self._results, "done", None, None))
 
-    def _step_intent(self, step: Step[Any], *, may_fail: bool) -> Intent:
-        saga = self._state_at(step.name, "running")
-        condition = self._is_cancelled if may_fail else None
-        if not self._handles_decline(step, may_fail=may_fail):
-            return self._saga.step_intent(self._stream, step, saga, may_fail=False, give_up_if=condition)
-        return self._saga.step_intent(
-            self._stream,
-            replace(step, on_uncertain="stop") if step.may_pass_in_doubt else step,
-            saga,
-            may_fail=True,
-            give_up_if=self._is_cancelled,
-            on_permanent_failure=lambda _: [decide(self._stream, _failure(step, None))],
+    def _may_come_early(self, index: int) -> bool:
+        """Return whether a step's intent is known before the previous step has run. See `_handles_decline`."""
+        step = self._steps[self._names[index]]
+        return isinstance(step, Step) and not step.may_pass_in_doubt
+
+    def _step_intent(self, step: Step[Any], *, may_fail: bool, is_chained: bool, has_next: bool) -> Intent:
+        """Return a step's intent. If it `is_chained`, the previous step may not have run yet."""
+        copies: list[SagaState[Any]] = []
+
+        def new_state() -> SagaState[Any]:
+            copies.append(states.copy_for(self._stream, self._state, {}, "running", step.name, None))
+            return copies[-1]
+
+        def add_results() -> None:
+            self._read_results(self._names.index(step.name))  # Only the earlier ones, so every attempt is the same.
+            for saga in copies:
+                saga.results.update(deepcopy(self._results))
+
+        new_intent = partial(
+            self._saga.step_intent,
+            has_next=has_next,
+            prepare=add_results if is_chained else None,
+            note_result=partial(self._fresh_results.__setitem__, step.name),
         )
+        if self._handles_decline(step, may_fail=may_fail):
+            intent = new_intent(
+                self._stream,
+                replace(step, on_uncertain="stop") if step.may_pass_in_doubt else step,
+                new_state,
+                may_fail=True,
+                give_up_if=self._condition,
+                on_permanent_failure=lambda _: [decide(self._stream, _failure(step, None))],
+            )
+        else:
+            condition = self._condition if may_fail else None
+            intent = new_intent(self._stream, step, new_state, may_fail=False, give_up_if=condition)
+        if not is_chained:
+            add_results()
+        return intent
 
     def _handles_decline(self, step: Step[Any], *, may_fail: bool) -> bool:
         """Return whether a step's intent gets the handler that undoes the saga or skips the step."""
@@ -118,15 +164,13 @@ class _SagaTurn:
             return record is None or record.phase == "failed"
         return False
 
-    def _is_cancelled(self) -> bool:
-        return bool(self._j.load(self._stream).state.is_cancelled)
-
     def poll(self, name: str, call_poll: CallPoll) -> Execute:
         """Return the command that ends a wait, or raise `RetryAfter`."""
         state, wait = self._state, self._steps[name]
         if (state.status, state.step) != ("waiting", name):  # The command has either run already, or will be refused.
             return decide(self._stream, SagaEvent("answered", name))
-        saga = self._state_at(name, "waiting")
+        self._read_results(self._names.index(name))
+        saga = states.copy_for(self._stream, state, self._results, "waiting", name, None)
         declines = self._saga.permanent if wait.optional or state.committed is None else ()
         try:
             answer = call_poll(wait.poll, saga)
@@ -148,7 +192,7 @@ class _SagaTurn:
         for name in reversed(passed):
             if state.steps[name] == "undoable" and name in self._results:
                 saga = states.copy_for(self._stream, state, self._results, "undoing", state.step, reason)
-                yield self._saga.undo_intent(self._stream, self._steps[name], saga, deepcopy(self._results[name]))
+                yield self._saga.undo_intent(self._stream, self._steps[name], saga, self._results[name])
         yield decide(self._stream, state.ending("undone"))
 
     def notify(self, name: str, ending: str) -> Items:
@@ -160,12 +204,7 @@ class _SagaTurn:
                     raise lacking_step(self._stream, name, ending)
             return
         saga = states.read_state(self._j, self._saga, self._stream, self._state)
-        yield self._saga.step_intent(self._stream, self._steps[name], saga, may_fail=True)
-
-    def _state_at(self, name: str, status: str) -> SagaState[Any]:
-        """Return the state for a step's functions. It only has earlier results, so it's the same in every attempt."""
-        self._read_results(self._names.index(name))
-        return states.copy_for(self._stream, self._state, self._results, status, name, None)
+        yield self._saga.step_intent(self._stream, self._steps[name], partial(deepcopy, saga), may_fail=True)
 
     def _read_results(self, count: int) -> None:
         """Add the results of the first steps to `_results`. Raise if the saga can't go on without one of them."""
@@ -173,6 +212,8 @@ class _SagaTurn:
         for name in self._names[self._read_count : count]:
             if name in state.answers:
                 self._results[name] = state.answers[name]
+            elif name in self._fresh_results:
+                self._results[name] = self._fresh_results[name]()
             elif state.steps[name] != "wait" and name not in state.skipped:
                 self._read_result(name)
         self._read_count = count

@@ -32,6 +32,7 @@ SAME_IN_BOTH_APIS = (
     "rows/test_refusals.py",
     "rows/test_takeover.py",
     "rows/test_upkeep.py",
+    "sagas/test_races.py",
     "sagas/test_releases.py",
     "sagas/test_upkeep.py",
     "test_arguments.py",

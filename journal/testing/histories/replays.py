@@ -14,6 +14,7 @@ from journal import Committed, Execute, Intent, Key, Refused
 from journal.testing.histories.history import History
 from journal.testing.histories.meanwhile import Meanwhile
 from journal.testing.histories.network import Network
+from recovery.chains import ChainedIntent
 
 _END: Final = "nothing more"
 """Takes the place of a key at the end of a path."""
@@ -66,6 +67,8 @@ class Turn:
         if id(intent) not in self.copies:  # The journal recognizes a handler's repeat of a step by its identity.
             disturbed = self.network.disturb(intent, self.meanwhile)
             watched = replace(disturbed, on_permanent_failure=self._watched(intent.on_permanent_failure))
+            if isinstance(watched, ChainedIntent):  # `path` must only have the steps whose turn has come.
+                watched = replace(watched, has_next=False)
             self.copies[id(intent)] = intent, watched
         return self.copies[id(intent)][1]
 

@@ -4,20 +4,21 @@ from unittest import mock
 
 from journal import Intent, SagaEvent
 from journal.sagas import definition, turns
+from recovery.chains import ChainedIntent
 
 
 def repeat_without_lookup() -> None:
     def new_intent(*arguments: object, **options: object) -> Intent:
-        return Intent(*arguments, **options | {"reconcile": None, "idempotent": "forever"})
+        return ChainedIntent(*arguments, **options | {"reconcile": None, "idempotent": "forever"})
 
-    mock.patch.object(definition, "Intent", new_intent).start()
+    mock.patch.object(definition, "ChainedIntent", new_intent).start()
 
 
 def drop_an_undo() -> None:
     intents = turns.intents
 
-    def other_intents(*arguments: object) -> turns.Items:
-        for item in intents(*arguments):
+    def other_intents(*arguments: object, **options: object) -> turns.Items:
+        for item in intents(*arguments, **options):
             if not isinstance(item, Intent) or item.key[1:] != ("undo", "reserve"):
                 yield item
 

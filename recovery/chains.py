@@ -1,0 +1,25 @@
+"""Lets the library's own generators announce several effects at once, although each needs the results before it.
+
+An iterator is normally advanced only after its last effect has settled. The effects of a *chain* are known in advance,
+like those of a list, so each outcome can share a commit with the next intent. This is not part of the public API.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from recovery.intents import Intent
+
+
+class ChainedIntent(Intent, frozen=True, kw_only=True):
+    """An intent of a chain. If its event is unfinished from an earlier turn, it's treated like any other intent.
+
+    Attributes:
+        has_next: Whether its iterator yields another such intent next, and may do so before this effect has settled.
+        prepare: Completes the arguments of its functions. It's called once the earlier effects have settled.
+        note_result: If the effect runs and succeeds, this gets a function that decodes its result without a read.
+    """
+
+    has_next: bool = False
+    prepare: Callable[[], None] | None = None
+    note_result: Callable[[Callable[[], object]], None] | None = None

@@ -1,0 +1,148 @@
+"""A step's first intent is committed without asking whether its saga was cancelled. That commit has to notice."""
+
+from contextvars import Context
+from datetime import timedelta
+
+import pytest
+
+import journal
+from journal import Intent, Saga, SagaEvent
+from journal.cli.postgres import mark_restored
+from journal.errors import StateErasedError
+from tests.contract.sagas.shop import OPERATOR, Order, Shop
+from tests.support.postgres import connect
+from tests.support.restores import confirm_despite_gaps
+
+CANCELLED = SagaEvent("cancelled", None, "too late")
+STEPS = ["reserve", "charge", "book"]
+DONE_BEFORE = {
+    "reserve": [],
+    "charge": ["reserve", "unreserve"],
+    "book": ["reserve", "charge", "uncharge", "unreserve"],
+}
+before_each_step = pytest.mark.parametrize("step", STEPS)
+
+
+def interfere_before(step, shop, saga, j, action):
+    """Run the saga "1", and call `action` between its turn's read of the stream and the commit of a step's intent."""
+    actions = [action]
+
+    def act_once():
+        if actions:
+            Context().run(actions.pop())  # It stands for another process, and not for a part of `intents`.
+
+    def intents(event):
+        for item in saga.intents(j)(event):
+            if step == STEPS[0]:
+                act_once()
+            yield item
+
+    if step != STEPS[0]:
+        shop.after[STEPS[STEPS.index(step) - 1]] = act_once
+    saga.start(j, "1", Order())
+    j.recover(0, intents=intents, stream="order/1")  # This is what `run` does.
+    assert not actions
+
+
+@pytest.fixture
+def orders(shop):
+    return shop.release(*STEPS)
+
+
+@before_each_step
+def test_step_does_not_start_after_a_cancellation(shop, orders, step):
+    interfere_before(step, shop, orders.saga, orders.j, lambda: orders.cancel("1"))
+
+    assert orders.work() == []
+    assert shop.done == DONE_BEFORE[step]
+    assert orders.where == ("undone", None)
+
+
+@before_each_step
+def test_step_does_not_start_after_a_cancelling_timer_is_due(shop, orders, clock, step):
+    def set_timer():
+        orders.j.schedule("order/1", CANCELLED, op_id="deadline", after=timedelta(seconds=1))
+        clock.advance(2 * 10**9)
+
+    interfere_before(step, shop, orders.saga, orders.j, set_timer)
+
+    assert orders.work() == []
+    assert shop.done == DONE_BEFORE[step]
+
+
+@before_each_step
+def test_timer_that_is_not_due_changes_nothing(shop, orders, step):
+    def set_timer():
+        orders.j.schedule("order/1", CANCELLED, op_id="deadline", after=timedelta(days=1))
+
+    interfere_before(step, shop, orders.saga, orders.j, set_timer)
+
+    assert shop.done == STEPS
+    assert shop.seen["book"][0].results == {"reserve": "reserve-1", "charge": "charge-1"}
+
+
+def test_step_does_not_start_after_an_erasure(shop, orders):
+    def erase():
+        orders.j.admin.move_cursor("order", "end", **OPERATOR)  # It would protect the stream.
+        orders.j.admin.erase_stream("order/1", **OPERATOR)
+
+    with pytest.raises(StateErasedError):
+        interfere_before("reserve", shop, orders.saga, orders.j, erase)
+
+    assert shop.done == []
+
+
+def test_replay_does_not_take_a_cancellation_for_the_event_before_an_impossible_step(shop):
+    orders = shop.release(shop.step("ship", undo="impossible"))
+    j, saga = orders.j, orders.saga
+
+    def replay(before_step):
+        def intents(event):
+            for item in saga.intents(j)(event):
+                if isinstance(item, Intent):
+                    before_step()
+                yield item
+
+        j.recover(saga.name, intents=intents)
+
+    orders.start("1", Order())
+    with pytest.raises(ZeroDivisionError):
+        replay(lambda: 1 / 0)
+    replay(lambda: j.append("order/1", SagaEvent("cancelled", "ship"), op_id="cancel"))
+
+    assert shop.done == []
+
+
+@pytest.mark.postgres
+@before_each_step
+def test_step_does_not_start_after_a_failover_until_that_is_confirmed(postgres_url, step):
+    shop = Shop(None, None)
+    saga = Saga("order", Order, [shop.step(name, reconcile=shop.lookup(name)) for name in STEPS])
+    with journal.open(postgres_url, create=True, state=saga.reducer, grace=0) as j:
+        interfere_before(step, shop, saga, j, lambda: mark_restored(postgres_url))
+        assert shop.done == STEPS[: STEPS.index(step)]
+
+        saga.cancel(j, "1")
+        confirm_despite_gaps(j, [])
+        saga.recover(j)
+
+        assert shop.done == DONE_BEFORE[step]
+        assert saga.get(j, "1").status == "undone"
+
+
+@pytest.mark.postgres
+@before_each_step
+@pytest.mark.parametrize("is_cancellation", [True, False])
+def test_step_waits_for_the_outbox_and_starts_unless_that_cancels_it(postgres_url, step, is_cancellation):
+    shop = Shop(None, None)
+    saga = Saga("order", Order, [shop.step(name) for name in STEPS])
+    with journal.open(postgres_url, create=True, state=saga.reducer) as j, connect(postgres_url) as connection:
+
+        def enqueue():
+            with connection.transaction():
+                j.enqueue(connection, "order/1" if is_cancellation else "order/2", CANCELLED, op_id="cancel")
+
+        interfere_before(step, shop, saga, j, enqueue)
+        saga.recover(j)
+
+    assert shop.done == (DONE_BEFORE[step] if is_cancellation else STEPS)
