@@ -7,17 +7,21 @@ closing the store. The run fails if a step is repeated, lost or out of order.
 import importlib
 import tempfile
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from functools import partial
 from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
-from benchmarks.support import measure
+from benchmarks.support import measure, servers
 from benchmarks.throughput.sagas import with_journal
 from benchmarks.throughput.sagas.job import STEPS, Job
+from tests.support.postgres import Cluster
 
 SPEEDUP_MIN = 2
+POSTGRES_RATIO_MIN = 0.6
+"""DBOS records no intents, and so needs fewer commits. We still aim at its rate."""
+COLUMNS = ["Load", "Peer", "journal", "The peer", measure.RATIO_COLUMN, "Target"]
 WARM_UP_SAGAS = 3
 LOADS = {"run": "In the caller", "burst": "A burst"}
 """The label of each case."""
@@ -42,36 +46,56 @@ def run(options: measure.Options) -> None:
             f"Sagas per second, for {sizes.sagas} sagas of {len(STEPS)} instant steps. One caller either runs each "
             "saga itself, or starts them all as a burst for the background. The journal is on LMDB with INFO logging, "
             f"and DBOS is on SQLite without logging. Higher is better. {measure.flush_time(options.disk)}",
-            ["Load", "Peer", "journal", "The peer", measure.RATIO_COLUMN, "Target"],
+            COLUMNS,
             [row for case in cases for row in _compare_rates(options, case, sizes.sagas)],
         )
+        if servers.has_postgres():
+            _compare_on_postgres(options, cases, sizes.sagas)
     if options.selects("unfinished"):
         _compare_histories(options, sizes)
 
 
-def _rate(options: measure.Options, run_sagas: Callable[[Path, Job], float], size: int) -> float:
+def _compare_on_postgres(options: measure.Options, cases: list[str], size: int) -> None:
+    with servers.primary(options.disk) as cluster:
+        measure.print_aligned(
+            "The same sagas on PostgreSQL, per second. Both systems use one server, with a new database for each "
+            f"round. Higher is better. {servers.round_trip_time(cluster.url)} "
+            f"One commit took {servers.commit_seconds(cluster.url) * 1000:.1f} ms.",
+            COLUMNS,
+            [row for case in cases for row in _compare_rates(options, case, size, cluster)],
+        )
+
+
+def _rate(
+    options: measure.Options, cluster: Cluster | None, run_sagas: Callable[[Path, str | None, Job], float], size: int
+) -> float:
     job = Job(size)
-    with tempfile.TemporaryDirectory(dir=options.disk) as directory:
-        seconds = run_sagas(Path(directory), job)
+    with (
+        tempfile.TemporaryDirectory(dir=options.disk) as directory,
+        nullcontext() if cluster is None else servers.new_location(cluster) as url,
+    ):
+        seconds = run_sagas(Path(directory), url, job)
     job.check()
     return size / seconds
 
 
-def _compare_rates(options: measure.Options, case: str, size: int) -> list[list[str]]:
-    measure.progress(f"sagas: {case}")
+def _compare_rates(options: measure.Options, case: str, size: int, cluster: Cluster | None = None) -> list[list[str]]:
+    """Return a row for each peer. Without a `cluster`, the systems use local files."""
+    measure.progress(f"sagas: {case}" if cluster is None else f"sagas: {case} on PostgreSQL")
     with_dbos = importlib.import_module("benchmarks.throughput.sagas.with_dbos")
-    peers = {peer: partial(with_dbos.run_sagas, has_wal=has_wal) for peer, has_wal in PEERS.items()}
+    settings, ratio_min = (PEERS, SPEEDUP_MIN) if cluster is None else ({"dbos": False}, POSTGRES_RATIO_MIN)
+    peers = {peer: partial(with_dbos.run_sagas, has_wal=has_wal) for peer, has_wal in settings.items()}
     systems = {
-        system: partial(_rate, options, partial(run_sagas, is_burst=case == "burst"))
+        system: partial(_rate, options, cluster, partial(run_sagas, is_burst=case == "burst"))
         for system, run_sagas in {"journal": with_journal.run_sagas, **peers}.items()
     }
     for rate in systems.values():
         rate(WARM_UP_SAGAS)  # This loads the modules that are imported late.
     rates = measure.in_rounds({system: partial(rate, size) for system, rate in systems.items()}, options.rounds)
     rows = []
-    for peer in PEERS:
-        is_met = median(measure.ratios(rates["journal"], rates[peer])) >= SPEEDUP_MIN
-        target = measure.verdict(f"At least {SPEEDUP_MIN}", is_met=is_met)
+    for peer in peers:
+        is_met = median(measure.ratios(rates["journal"], rates[peer])) >= ratio_min
+        target = measure.verdict(f"At least {ratio_min}", is_met=is_met)
         rows.append([LOADS[case], peer, *measure.compare(rates["journal"], rates[peer]), target])
     return rows
 

@@ -27,13 +27,13 @@ def new_saga(job: Job) -> Saga[Order]:
     return Saga("order", Order, steps)
 
 
-def run_sagas(directory: Path, job: Job, *, is_burst: bool) -> float:
+def run_sagas(directory: Path, url: str | None, job: Job, *, is_burst: bool) -> float:
     """Open the journal, and return the seconds from starting the first saga until all are recorded as done."""
     saga = new_saga(job)
     run = _through_consumer if is_burst else _in_caller
     with (
         measure.info_lines(directory / "sagas.log"),
-        journal.open(directory / "sagas.journal", create=True, state=saga.reducer) as j,
+        journal.open(url or directory / "sagas.journal", create=True, state=saga.reducer) as j,
     ):
         return run(j, saga, job)
 
