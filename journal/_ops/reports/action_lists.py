@@ -13,6 +13,7 @@ from journal._base.format.records import ActionRow, shown_action
 from journal._base.support.times import to_datetime
 from journal._engine.consumers.repairs.cursor_actions import (
     Indexes,
+    ListedActions,
     Listing,
     is_resolution,
     read_actions,
@@ -26,15 +27,25 @@ _LISTED_MAX: Final = 1_000
 
 
 def read_listing(reader: storage.Reader, name: str, revision: int, indexes: Indexes) -> Listing:
-    """Return a cursor's parked events and newest actions. Only a new revision can change them, or erase a reason."""
+    """Return a cursor's parked events. Read them again only for a new revision, which may have erased a reason."""
     index = read_index(reader, name, indexes)
     listing = index.listing
     if listing is None or listing.revision != revision:
         parked = read_lasts(reader, name, index.parked, index)
-        actions = read_actions(reader, name, max(index.count - _LISTED_MAX, 0)) if index.count else []
-        listing = Listing(revision, list(parked.values()), tuple(map(action_of, actions)))
+        listing = Listing(revision, list(parked.values()))
         indexes[name] = replace(index, listing=listing)
     return listing
+
+
+def read_history(reader: storage.Reader, name: str, revision: int, indexes: Indexes) -> tuple[CursorAction, ...]:
+    """Return a cursor's newest actions, and cache them like `read_listing`, which must have been called first."""
+    index = indexes[name]
+    history = index.history
+    if history is None or history.revision != revision:
+        actions = read_actions(reader, name, max(index.count - _LISTED_MAX, 0)) if index.count else []
+        history = ListedActions(revision, tuple(map(action_of, actions)))
+        indexes[name] = replace(index, history=history)
+    return history.actions
 
 
 def action_of(row: ActionRow) -> CursorAction:

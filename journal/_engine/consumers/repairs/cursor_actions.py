@@ -42,10 +42,16 @@ _LOGGED: Final = ("action", "actor", "position", "previous", "stream", "op_id")
 
 
 class Listing(msgspec.Struct, frozen=True):
-    """The last action of each parked event, and the newest actions, for one revision of a cursor."""
+    """The last action of each parked event, for one revision of a cursor."""
 
     revision: int
     parked: list[ActionRow]
+
+
+class ListedActions(msgspec.Struct, frozen=True):
+    """The newest actions, for one revision of a cursor."""
+
+    revision: int
     actions: tuple[CursorAction, ...]
 
 
@@ -60,7 +66,8 @@ class ActionIndex(msgspec.Struct, frozen=True):
         queued: Those whose retry is queued.
         failed: Those whose retry has failed. A round removes the ones that don't block other retries.
         pause: The action that has paused the cursor, unless it was resumed since.
-        listing: The parked events and the newest actions, if a report has read them since the last action.
+        listing: The parked events, if a report has read them since the last action.
+        history: The newest actions, if a status has read them since the last one.
     """
 
     count: int = 0
@@ -72,6 +79,7 @@ class ActionIndex(msgspec.Struct, frozen=True):
     failed: frozenset[int] = frozenset()
     pause: ActionRow | None = None
     listing: Listing | None = None
+    history: ListedActions | None = None
 
 
 Indexes = dict[str, ActionIndex]
