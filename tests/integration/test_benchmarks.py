@@ -286,6 +286,7 @@ def test_rows_part_compares_with_dbos_and_reports_each_target(tmp_path: Path) ->
 
 
 @pytest.mark.slow(nightly=True)
+@pytest.mark.usefixtures("postgres_server")
 def test_sagas_part_compares_with_dbos_and_times_the_search_for_unfinished_sagas(tmp_path: Path) -> None:
     arguments = ["throughput.sagas", "--quick", "--disk", str(tmp_path)]
 
@@ -294,6 +295,7 @@ def test_sagas_part_compares_with_dbos_and_times_the_search_for_unfinished_sagas
     for peer in ("| dbos  ", "| dbos with WAL "):
         assert compared_rows(output, "Sagas per second", peer) == {"In the caller", "A burst"}
     assert output.count("At least 2: ") == 4
+    assert output.count("At least 0.6: ") == 2
     assert compared_rows(output, "Milliseconds for `unfinished`") == {"0", "5", "50"}
 
 
