@@ -1,5 +1,6 @@
 """A step's first intent is committed without asking whether its saga was cancelled. That commit has to notice."""
 
+from contextlib import suppress
 from contextvars import Context
 from datetime import timedelta
 
@@ -146,3 +147,27 @@ def test_step_waits_for_the_outbox_and_starts_unless_that_cancels_it(postgres_ur
         saga.recover(j)
 
     assert shop.done == (DONE_BEFORE[step] if is_cancellation else STEPS)
+
+
+def test_on_unresolved_is_asked_before_each_step(shop, orders):
+    def skip_charge(intent, _record):
+        return "skip" if intent.key[-1] == "charge" else "retry"
+
+    orders.start("1", Order())
+    orders.j.recover(0, intents=orders.saga.intents(orders.j), on_unresolved=skip_charge)
+
+    assert shop.done == ["reserve"]
+
+
+@pytest.mark.parametrize("run", [str, lambda: 1 / 0], ids=["finished", "unfinished"])
+def test_no_step_starts_in_place_of_another_effect_that_its_event_has_begun(shop, orders, run):
+    def old_release(_event):
+        yield Intent("old-reserve", run)
+        raise ZeroDivisionError
+
+    orders.start("1", Order())
+    with suppress(ZeroDivisionError):
+        orders.j.recover("order", intents=old_release)
+
+    assert orders.j.recover("order", intents=orders.saga.intents(orders.j)).stopped.reason == "orphaned"
+    assert shop.done == []
