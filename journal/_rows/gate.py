@@ -13,6 +13,7 @@ import contextlib
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator, Mapping
 from functools import partial
+from itertools import chain, islice
 from operator import attrgetter
 from typing import Any, Final
 
@@ -36,6 +37,8 @@ from recovery import Execute, Intent
 from recovery.iterators import closing, next_item
 from recovery.source import EventWork
 
+_FEW_VERSIONS: Final = 16
+"""With more versions, one scan across all rows is cheaper than a scan for each version, unless much is unfinished."""
 _MISSING: Final = "its row wasn't given to the last run. Give the row again if you want it, and otherwise remove it"
 _HELD: Final = "an operator has parked or dismissed an earlier version of its row"
 _REPLACED: Final = f"{UNWANTED}: its row has a later version"
@@ -74,9 +77,7 @@ class RowGate:
 
     def _read_unfinished(self, row_id: str, through: int, reader: storage.Reader) -> list[ledger.State]:
         positions = [each.position for each in reading.envelopes(reader, row_id, 0) if each.position <= through]
-        reads = [partial(links.read_span, table=UNFINISHED_LINKS, first=each, last=each) for each in positions]
-        found = storage.read_together(reader, *reads)
-        return [state for states in found for state in states if state.record.consumer == self._name]
+        return [state for state in _read_linked(reader, positions) if state.record.consumer == self._name]
 
     def end_turn(self, work: EventWork[Committed, Any]) -> None:
         if self._is_given(work.committed) and not isinstance(work.failure, NoSlotError):
@@ -166,6 +167,16 @@ class RowGate:
             if isinstance(iterator, Generator | AsyncGenerator):
                 yield closing(iterator)
         return None
+
+
+def _read_linked(reader: storage.Reader, positions: list[int]) -> list[ledger.State]:
+    """Return the unfinished effects of the events at some sorted positions."""
+    if len(positions) > _FEW_VERSIONS:
+        span = links.scan_span(reader, UNFINISHED_LINKS, positions[0], positions[-1])
+        if len(of_all_rows := list(islice(span, len(positions)))) < len(positions):
+            return [state for state in of_all_rows if state.record.event_position in positions]
+    reads = [partial(links.read_span, table=UNFINISHED_LINKS, first=each, last=each) for each in positions]
+    return list(chain(*storage.read_together(reader, *reads)))
 
 
 def _is_outdated(event: Committed) -> Steps[bool]:

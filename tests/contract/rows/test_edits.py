@@ -51,6 +51,19 @@ def test_versions_that_were_replaced_before_they_were_sent_are_passed(sync):
     assert (sync.left({"a": 4}), sync.pushed) == ({}, [("a", 4)])
 
 
+@pytest.mark.parametrize("others", ["b", "bcdefg"])
+def test_edit_of_a_row_with_many_versions_only_replaces_its_own_payout(payouts, monkeypatch, others):
+    monkeypatch.setattr("journal._rows.gate._FEW_VERSIONS", 1)
+    payouts.fail(file_of("a"), "before", ("pay", "a"))
+    for row_id in others:
+        payouts.fail(file_of(row_id), "before", ("pay", row_id))
+    for cents in (1, 2, 3):
+        payouts.fail(file_of("a", cents), "before", ("pay", "a"))
+
+    assert payouts.left(file_of("a", 4) | file_of(others)) == {}
+    assert sorted(payouts.paid) == [("a", 4), *((row_id, 100) for row_id in others)]
+
+
 def test_version_that_never_had_a_turn_is_passed(payouts):
     payouts.kill(file_of("ab"), "after", ("pay", "a"))
 

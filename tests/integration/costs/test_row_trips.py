@@ -1,4 +1,4 @@
-"""Round trips of `run_rows` and `preview_rows` on PostgreSQL, for a list that has hardly changed."""
+"""Round trips and reads of `run_rows` and `preview_rows`, for a list that has hardly changed."""
 
 import journal
 from journal import Intent
@@ -31,3 +31,14 @@ def test_unchanged_rows_are_read_in_batches(postgres_url, counts):
 
     for short_trips, long_trips in zip(short, long, strict=True):
         assert 0 < long_trips <= short_trips + (LONG - SHORT) / 50
+
+
+def test_edit_needs_no_read_for_each_earlier_version(tmp_path, lmdb_reads, no_timed_work):
+    reads = []
+    with journal.open(tmp_path, create=True) as j:
+        for version in range(30):
+            lmdb_reads.clear()
+            assert j.run_rows("crm", {"edited": version}, intents=push).left == ()
+            reads.append(lmdb_reads["reads"])
+
+    assert 0 < reads[-1] <= reads[2] + 2
