@@ -84,7 +84,7 @@ class Watcher:
         keys: set[bytes] = set()
         for write in writes:
             if type(write.result) is storage.Receipt:
-                keys.update(_written_keys(write.result.write))
+                _add_written_keys(keys, write.result.write)
         watches = [each for each in self._watches.copy() if each.cursor_key in keys or not keys.isdisjoint(each.keys)]
         self._wake(watches)
 
@@ -219,10 +219,10 @@ def _find_changed(reader: storage.Reader, watches: list[Watch], head: int) -> li
     return [watch for watch in batch if any(written.get(key, 0) > watch.after for key in watch.keys)]
 
 
-def _written_keys(write: storage.Write) -> Iterator[bytes]:
-    yield from (key for key, _ in write.rows)
+def _add_written_keys(keys: set[bytes], write: storage.Write) -> None:
+    for key, _ in write.rows:
+        keys.add(key)
     for record in write.records:
-        yield ANY_RECORD
+        keys.add(ANY_RECORD)
         if type(record) is OperationRecord:
-            yield stream_key(record.stream)
-            yield ANY_EVENT
+            keys.update((stream_key(record.stream), ANY_EVENT))
