@@ -287,8 +287,8 @@ def test_rows_part_compares_with_dbos_and_reports_each_target(tmp_path: Path) ->
 
 @pytest.mark.slow(nightly=True)
 @pytest.mark.usefixtures("postgres_server")
-def test_sagas_part_compares_with_dbos_and_times_the_search_for_unfinished_sagas(tmp_path: Path) -> None:
-    arguments = ["throughput.sagas", "--quick", "--disk", str(tmp_path)]
+def test_sagas_part_compares_with_dbos_and_times_the_search_for_unfinished_sagas() -> None:
+    arguments = ["throughput.sagas", "--quick"]
 
     output = subprocess.check_output([sys.executable, "-m", "benchmarks", *arguments], cwd=ROOT, text=True)
 
