@@ -66,7 +66,7 @@ def read_progress(j: Journal, reader: Reader, stream: str) -> SagaProgress | Non
         state = _read_decisions(reader, stream)
         if state is None or not state.plan:
             return None
-        records = states.read_steps(j, stream)
+        records = states.read_steps(j, stream, state)
         steps = list(_list_steps(j, stream, state))
     except (CompactedCursorError, CorruptRecordError, Refused, msgspec.DecodeError):
         return None

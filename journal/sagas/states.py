@@ -7,6 +7,9 @@ from contextlib import suppress
 from copy import deepcopy
 from typing import Any, cast
 
+from journal._base.codec.keys import encode_key
+from journal._engine.effects.ledger import record_of
+from journal._engine.effects.reading import read_effects
 from journal.errors import EffectPrunedError
 from journal.sagas.decisions import Decisions
 from journal.sagas.declarations import SagaState, Status
@@ -17,7 +20,7 @@ from journal.values import EffectRecord
 
 def read_state(j: Journal, saga: SagaDefinition, stream: str, state: Decisions[Any]) -> SagaState[Any]:
     """Return what `Saga.get` shows for a saga that has started. Pruned results are left out."""
-    records = read_steps(j, stream)
+    records = read_steps(j, stream, state)
     results = {}
     for name, _ in state.plan:
         record = records.get(name)
@@ -34,9 +37,11 @@ def read_state(j: Journal, saga: SagaDefinition, stream: str, state: Decisions[A
     return SagaState(id_of(stream), state.input, status, step, results, find_reason(state, records))
 
 
-def read_steps(j: Journal, stream: str) -> dict[str, EffectRecord]:
+def read_steps(j: Journal, stream: str, state: Decisions[Any]) -> dict[str, EffectRecord]:
     """Return the records of a saga's steps by name, apart from those that were pruned."""
-    return {str(record.key[-1]): record for record in j.effects(prefix=step_key(stream, "")[:-1])}
+    keys = [encode_key(step_key(stream, name)) for name, _ in state.plan]
+    rows = j._read(read_effects, keys)  # noqa: SLF001 - no public call gets several effects in one round trip
+    return {str(record.key[-1]): record for record in map(record_of, rows) if record is not None}
 
 
 def current_step(state: Decisions[Any], records: Mapping[str, EffectRecord]) -> str | None:

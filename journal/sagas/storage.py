@@ -1,11 +1,10 @@
 """The reads and writes of sagas for which the journals have no public method."""
 
-# ruff: noqa: SLF001 - this module is the only one in its package that uses a journal's private members
+# ruff: noqa: SLF001 - each function here needs a journal's private members
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from functools import partial
 from typing import Final, TypeVar
 
@@ -18,6 +17,7 @@ from journal._base.primitives.rows import pages
 from journal._engine.consumers.consume import create_cursor
 from journal._engine.consumers.repairs import cursor_actions
 from journal._engine.log import cursors
+from journal._engine.log.reading import records_at
 from journal.aio import AsyncJournal
 from journal.sagas import decisions
 from journal.sagas.definition import SagaDefinition
@@ -93,13 +93,9 @@ def find_open(j: Journal, saga: SagaDefinition) -> list[str]:
     def read(reader: storage.Reader) -> list[str]:
         streams = []
         for page in pages(_scan_streams(reader, saga)):
-            remaining = {row.position: row.key[len(STREAMS) :].decode() for row in page}
-            while remaining:
-                for row in reader.read_records(sorted(remaining)):
-                    stream = remaining.pop(row.position)
-                    if not _is_ending(row):
-                        streams.append(stream)
-        return sorted(streams)
+            keys = {row.position: row.key for row in page}
+            streams += [keys[position] for position, row in records_at(reader, keys) if not _is_ending(row)]
+        return sorted(key[len(STREAMS) :].decode() for key in streams)
 
     return j._read(read)
 
@@ -109,6 +105,7 @@ def _scan_streams(reader: storage.Reader, saga: SagaDefinition) -> Iterator[stor
 
 
 def _is_ending(row: storage.StoredRow) -> bool:
-    with suppress(msgspec.DecodeError):  # A compacted or erased event has no payload.
+    try:
         return _decode_kind(getattr(row.record, "payload", b"")).kind in decisions.ENDINGS
-    return False
+    except msgspec.DecodeError:  # A compacted or erased event has no payload.
+        return False

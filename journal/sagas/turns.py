@@ -183,7 +183,7 @@ class _SagaTurn:
     def run_undos(self) -> Items:
         """Yield the undo of each step that has happened, in reverse."""
         state = self._state
-        records = states.read_steps(self._j, self._stream)
+        records = states.read_steps(self._j, self._stream, state)
         begun = [name for name in self._names if name == state.reached or name in records or self._is_pruned(name)]
         # The steps after these have never started, and they would give up if they had a turn now.
         passed = self._names[: self._names.index(begun[-1]) + 1] if begun else []
