@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
+import math
 import sys
 from collections import deque
 from collections.abc import Hashable, Iterable
 from functools import partial
+from operator import methodcaller
 from typing import Final, TypeAlias
 
 from journal._base import storage
@@ -15,8 +18,9 @@ from journal._engine.consumers.events.effect_calls import ConsumerItem, Consumer
 from journal._engine.consumers.progress.ownership import OwnedCursor
 from journal._engine.consumers.progress.positions import next_cursor
 from journal._engine.consumers.repairs.known_actions import KnownActions
+from journal._engine.log.pacing import FRESH_SECONDS
 from journal._engine.log.streams import check_not_compacted
-from journal.errors import InvalidOperationError
+from journal.errors import CorruptRecordError, InvalidOperationError
 from journal.values import Committed
 from recovery import Settled
 from recovery.scheduling.scheduler import UNORDERED, Scheduler
@@ -27,6 +31,12 @@ EventSettler: TypeAlias = Settler[Committed, ConsumerItem]
 
 _SEARCH_SECONDS: Final = 0.02
 """A busy walk searches the log this often. It may never sleep long enough for a poll to find a new event."""
+_EVENTS_PER_READ: Final = 128
+"""Enough to give each of a few dozen workers several events."""
+_EVENTS_MAX: Final = 1_024
+"""Bounds the memory of the small events that were read ahead."""
+_KEEP_SECONDS: Final = 1.0
+"""How long an event may stay in memory without a turn. It may have been erased meanwhile."""
 
 
 class Feed:
@@ -41,6 +51,7 @@ class Feed:
         scheduler: EventScheduler,
         actions: KnownActions,
     ) -> None:
+        self.backlog = Backlog(ctx, cursor, source, scheduler)
         self._ctx = ctx
         self._cursor = cursor
         self._source = source
@@ -108,7 +119,7 @@ class Feed:
 
     def read_again(self, position: int) -> Steps[ConsumerWork | None]:
         """Read an event in its turn. Return `None` if it was erased or its stream was reset."""
-        work = yield from Read(partial(self._source.read_in_turn, position), is_long=True)
+        work = yield from Read(partial(self.backlog.read, position), is_long=True)
         if work is None:
             yield from self.check_not_compacted()
         return work
@@ -165,3 +176,82 @@ class Feed:
     def _search_after(self, position: int) -> None:
         self._source.jump(position)
         self.expect_events()
+
+
+class Backlog:
+    """Reads deferred events for their turns. On a remote store, the events that are likely to follow share those reads.
+
+    An event that was read ahead may have been erased since, or its stream reset. So whenever the coordinator has slept
+    or ended a turn, one round trip confirms all of these events before any of them starts.
+
+    It holds at most `PAGE_BYTES_MAX` of their data, plus the page that it has read last.
+    """
+
+    def __init__(self, ctx: Context, cursor: OwnedCursor, source: ConcurrentSource, scheduler: EventScheduler) -> None:
+        self._ctx = ctx
+        self._cursor = cursor
+        self._source = source
+        self._scheduler = scheduler
+        self._ahead: dict[int, ConsumerWork] = {}  # not decoded, because that runs the application's code
+        self._events_per_read = 0  # It follows the size of the last event.
+        self._restored_at = 0
+        self._expires_at = 0.0
+        self._confirmed_until = 0.0
+
+    def read(self, position: int, reader: storage.Reader) -> ConsumerWork | None:
+        """Return an event for its turn, or `None` if it was erased or its stream was reset."""
+        if position in self._ahead and not self.is_confirmed():
+            self._confirm(reader)
+        if position not in self._ahead and self._ctx.store.is_remote:
+            with contextlib.suppress(CorruptRecordError):  # It may be another event's, which reports it in its turn.
+                self._read_with_next(position, reader)
+        work = self._ahead.pop(position, None) or self._source.read_undecoded([position], reader).get(position)
+        if work is None:
+            return None
+        self._events_per_read = min(storage.PAGE_BYTES_MAX // (2 * work.size_bytes), _EVENTS_PER_READ)
+        return self._source.decode(work)
+
+    def is_confirmed(self) -> bool:
+        """Return whether any events were read ahead that may start without a round trip."""
+        return bool(self._ahead) and self._ctx.monotonic() < self._confirmed_until
+
+    def distrust(self) -> None:
+        """Confirm the events again before the next of them starts."""
+        self._confirmed_until = 0.0
+
+    def clear(self) -> None:
+        """Forget what was read ahead."""
+        self._ahead = {}
+
+    def drop_expired(self) -> float:
+        """Forget the events that have been in memory for too long. Return when to call this again."""
+        if self._ahead and self._ctx.monotonic() >= self._expires_at:
+            self.clear()
+        return self._expires_at if self._ahead else math.inf
+
+    def _confirm(self, reader: storage.Reader) -> None:
+        """Forget the events if a new read might not find all of them."""
+        ahead, self._ahead = self._ahead, {}
+        self._confirmed_until = self._ctx.monotonic() + FRESH_SECONDS
+        # An operator can only erase a waiting event, or reset its stream, after changing the cursor's row, for example
+        # by parking the event. If we missed that, `intents` would get data that no longer exists.
+        if self._cursor.read(reader) == self._cursor.row and self._ctx.store.restored_at == self._restored_at:
+            self._source.read_restore(reader)
+            self._ahead = ahead
+
+    def _read_with_next(self, position: int, reader: storage.Reader) -> None:
+        held_bytes = sum(work.size_bytes for work in self._ahead.values())
+        if held_bytes > storage.PAGE_BYTES_MAX or len(self._ahead) > _EVENTS_MAX:
+            self.clear()
+        following = self._scheduler.likely_next(position, self._events_per_read)
+        positions = sorted({position, *following}.difference(self._ahead))
+        if len(positions) == 1:
+            return
+        if not self._ahead:
+            now = self._ctx.monotonic()
+            self._expires_at, self._confirmed_until = now + _KEEP_SECONDS, now + FRESH_SECONDS
+            self._restored_at = self._ctx.store.restored_at
+        read_page = methodcaller("read_records", positions)
+        reader = storage.read_ahead(reader, read_page)
+        fitting = positions[: len(read_page(reader))]  # The page ends early if the events are large.
+        self._ahead |= self._source.read_undecoded(fitting, reader)

@@ -30,6 +30,8 @@ from recovery.scheduling.scheduler import Summary
 
 _CAUGHT_UP_SAVE_SECONDS: Final = 0.05
 """How soon a walk that has read all events saves its progress. Callers of `wait_for_cursor` are waiting for that."""
+_RETRIES_SAVE_SECONDS: Final = 0.05
+"""After an outage, the retries that succeed within this time share a commit."""
 
 
 class Saver:
@@ -53,12 +55,15 @@ class Saver:
         self._results: dict[int, ActionRow] = {}
         self._resolutions: set[int] = set()
         self._leftovers: list[int] = []
-        self._is_urgent = False
+        self._urgent_at = math.inf
         self._saved_at = ctx.monotonic()  # A check of the row counts as a save.
 
-    def hurry(self) -> None:
-        """Make the next save due now, because an operator may act on what is stored."""
-        self._is_urgent = True
+    def hurry(self, *, may_share: bool = False) -> None:
+        """Make the next save due now, because an operator may act on what is stored.
+
+        With `may_share`, it waits a moment if the last save has only just ended.
+        """
+        self._urgent_at = min(self._urgent_at, self._saved_at + _RETRIES_SAVE_SECONDS if may_share else -math.inf)
 
     def add_result(self, position: int, result: ActionRow) -> None:
         """Save how the retry of a parked event has ended."""
@@ -109,13 +114,14 @@ class Saver:
 
     def is_due(self) -> bool:
         """Return whether to save now, although there is other work."""
-        if self._is_urgent or len(self._scheduler.changed_deferrals) >= deferred.ROWS_PER_COMMIT:
+        now = self._ctx.monotonic()
+        if now >= self._urgent_at or len(self._scheduler.changed_deferrals) >= deferred.ROWS_PER_COMMIT:
             return True
         if self._cursor.row.failure is not None and self._has_progressed():
             # A retry has made progress, but `journal status` shows the old failure until we save. An operator who saw
             # it in the meantime could park an event that has already run.
             return True
-        return self._ctx.monotonic() >= self._saved_at + SAVE_SECONDS and self.has_changes()
+        return now >= self._saved_at + SAVE_SECONDS and self.has_changes()
 
     def due_at(self, *, is_watching: bool) -> float:
         """Return when a walk that has no other work should save, or else check that the row is unchanged."""
@@ -123,8 +129,8 @@ class Saver:
         if self.has_changes() and (is_idle or is_watching):
             return 0 if is_idle else self._saved_at + _CAUGHT_UP_SAVE_SECONDS
         if is_watching:  # The watch notices a change of the row.
-            return math.inf
-        return self._saved_at + (IDLE_POLL_SECONDS if is_idle else SAVE_SECONDS)
+            return self._urgent_at
+        return min(self._urgent_at, self._saved_at + (IDLE_POLL_SECONDS if is_idle else SAVE_SECONDS))
 
     def save(self) -> Steps[bool]:
         """Commit and log the changes. Return whether they include actions, which the walk must then read.
@@ -145,7 +151,7 @@ class Saver:
         self._results.clear()
         self._resolutions.clear()
         del self._leftovers[: deferred.ROWS_PER_COMMIT]
-        self._is_urgent = False
+        self._urgent_at = math.inf
         self._saved_at = self._ctx.monotonic()
         for result in results:
             yield cursor_actions.log_line(cursor.name, result)
