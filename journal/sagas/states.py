@@ -7,10 +7,8 @@ from contextlib import suppress
 from copy import deepcopy
 from typing import Any, cast
 
-from journal._base.codec.keys import encode_key
-from journal._engine.effects.ledger import record_of
-from journal._engine.effects.reading import read_effects
 from journal.errors import EffectPrunedError
+from journal.sagas import storage
 from journal.sagas.decisions import Decisions
 from journal.sagas.declarations import SagaState, Status
 from journal.sagas.definition import SagaDefinition, step_key
@@ -39,9 +37,8 @@ def read_state(j: Journal, saga: SagaDefinition, stream: str, state: Decisions[A
 
 def read_steps(j: Journal, stream: str, state: Decisions[Any]) -> dict[str, EffectRecord]:
     """Return the records of a saga's steps by name, apart from those that were pruned."""
-    keys = [encode_key(step_key(stream, name)) for name, _ in state.plan]
-    rows = j._read(read_effects, keys)  # noqa: SLF001 - no public call gets several effects in one round trip
-    return {str(record.key[-1]): record for record in map(record_of, rows) if record is not None}
+    records = storage.get_effects(j, (step_key(stream, name) for name, _ in state.plan))
+    return {str(record.key[-1]): record for record in records}
 
 
 def current_step(state: Decisions[Any], records: Mapping[str, EffectRecord]) -> str | None:

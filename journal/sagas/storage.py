@@ -1,27 +1,32 @@
 """The reads and writes of sagas for which the journals have no public method."""
 
-# ruff: noqa: SLF001 - each function here needs a journal's private members
+# ruff: noqa: SLF001 - this module is the only one in its package that uses a journal's private members
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Final, TypeVar
 
 import msgspec
 
 from journal._base import storage
+from journal._base.codec.keys import encode_key
 from journal._base.format.tables import STREAMS
 from journal._base.primitives import holds
 from journal._base.primitives.rows import pages
 from journal._engine.consumers.consume import create_cursor
 from journal._engine.consumers.repairs import cursor_actions
+from journal._engine.effects import ledger
+from journal._engine.effects.reading import read_effects
 from journal._engine.log import cursors
 from journal._engine.log.reading import records_at
 from journal.aio import AsyncJournal
+from journal.errors import Key
 from journal.sagas import decisions
 from journal.sagas.definition import SagaDefinition
 from journal.sync import Journal
+from journal.values import EffectRecord
 
 R = TypeVar("R")
 
@@ -85,6 +90,12 @@ def read_cursor(j: Journal, saga: SagaDefinition, stream: str) -> int | None:
         if any(event.position in actions.passed for event in events):
             return None
     return int(row.cursor)
+
+
+def get_effects(j: Journal, keys: Iterable[Key]) -> list[EffectRecord]:
+    """Return the records of some effects in one read, apart from those that are new or were pruned."""
+    states = j._read(read_effects, [encode_key(key) for key in keys])
+    return list(filter(None, map(ledger.record_of, states)))
 
 
 def find_open(j: Journal, saga: SagaDefinition) -> list[str]:
