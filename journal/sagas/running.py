@@ -33,12 +33,14 @@ def _append_first(j: Journal, saga: SagaDefinition, stream: str, value: object, 
 
 def begin(j: Journal, saga: SagaDefinition, stream: str, value: object, actor: str) -> int | SagaState[Any]:
     """Start a saga. Return the cursor from which to recover its stream, or its state if nothing may run here."""
-    storage.check_reducer(j, saga)
-    cursor = storage.read_cursor(j, saga, stream)  # Usually, this one read also shows that the cursor exists.
-    if cursor is None:
+    if not storage.has_seen_cursor(j, saga):
         storage.require_cursor(j, saga)
     _append_first(j, saga, stream, value, actor)
-    if cursor is None:  # The cursor is new, or this request may have ended a restore's hold.
+    # Read this after the append, which may wait for a long time. An operator could pause the consumer meanwhile, or a
+    # failover could hold it, and we would run the steps all the same.
+    cursor = storage.read_cursor(j, saga, stream)
+    if cursor is None:  # It may have been deleted since this handle saw it.
+        storage.require_cursor(j, saga)
         cursor = storage.read_cursor(j, saga, stream)
     return states.read_state(j, saga, stream, j.load(stream).state) if cursor is None else cursor
 

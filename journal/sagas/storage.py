@@ -72,6 +72,12 @@ def require_cursor(j: Journal, saga: SagaDefinition) -> None:
     j._run(create_cursor(j._ctx, j._handle.hooks, saga.name, "beginning" if has_sagas else "end"))
 
 
+def has_seen_cursor(j: Journal, saga: SagaDefinition) -> bool:
+    """Check the reducer, and return whether this handle has read a saga's cursor before. That takes no round trip."""
+    check_reducer(j, saga)
+    return saga.name in j._ctx.action_indexes
+
+
 def read_cursor(j: Journal, saga: SagaDefinition, stream: str) -> int | None:
     """Return the position of a saga's consumer, or `None` if nothing else may run a stream's events in its place.
 

@@ -5,6 +5,7 @@ from uuid import uuid4
 
 import pytest
 
+import journal
 from journal import NotPerformed, RetryAfter, Saga
 from tests.contract.sagas.shop import DAY, OPERATOR, Declined, Order, Orders, approval
 from tests.support.threads import wait_until
@@ -118,6 +119,29 @@ def test_run_does_nothing_while_the_cursor_is_paused(shop):
 
     orders.j.admin.resume("order", **OPERATOR)
     assert orders.run("1", Order()).status == "done"
+
+
+def test_run_notices_a_pause_that_is_stored_during_its_start(shop, monkeypatch):
+    orders = shop.release("charge")
+    orders.run("1", Order())
+    append = journal.Journal.append
+
+    def pause_and_append(j, *arguments, **options):
+        j.admin.pause("order", **OPERATOR)
+        return append(j, *arguments, **options)
+
+    monkeypatch.setattr(journal.Journal, "append", pause_and_append)
+
+    assert (orders.run("2", Order()).status, shop.done) == ("running", ["charge"])
+
+
+def test_run_creates_a_deleted_cursor_again(shop):
+    orders = shop.release("charge")
+    orders.run("1", Order())
+    orders.j.admin.move_cursor("order", None, force=True, **OPERATOR)
+
+    assert orders.run("2", Order()).status == "done"
+    assert orders.j.cursor("order") is not None
 
 
 @pytest.mark.parametrize("is_dismissed", [False, True])
