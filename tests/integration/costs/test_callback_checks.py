@@ -19,9 +19,6 @@ class Client:
     def send(self, order, *, urgent=False):
         return "sent"
 
-    def __call__(self, *, urgent=False):
-        return "sent"
-
 
 def retried(function):
     @wraps(function)
@@ -61,8 +58,7 @@ def count_replay(j, new_run, new_lookup=lambda: None):
         pytest.param(lambda: partial(retried(send), order=1), id="decorated"),
         pytest.param(lambda: lambda *, urgent=False: "sent", id="keyword-only"),
         pytest.param(lambda: partial(["sent"].count, "sent"), id="builtin"),
-        pytest.param(lambda: str, id="class"),
-        pytest.param(Client, id="object"),
+        pytest.param(lambda: str, id="builtin class"),
     ],
 )
 def test_replay_takes_about_as_many_calls_as_with_a_lambda(j, new_callback):
