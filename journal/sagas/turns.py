@@ -101,8 +101,8 @@ class _SagaTurn:
             if index == point_of_no_return:
                 yield decide(self._stream, SagaEvent("committed", step.name))
                 # Only count that event if it's new. Otherwise, the next sequence may be that of a cancellation.
-                if self._state.committed is None and self._condition.false_at is not None:
-                    self._condition.false_at += 1
+                if self._state.committed is None:
+                    self._condition.note_harmless_event()
             has_next = index + 1 not in (point_of_no_return, len(roles)) and self._may_come_early(index + 1)
             yield self._step_intent(step, may_fail=may_fail, is_chained=is_chained, has_next=has_next)
             is_chained = has_next

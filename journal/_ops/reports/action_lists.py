@@ -38,8 +38,8 @@ def read_listing(reader: storage.Reader, name: str, revision: int, indexes: Inde
 
 
 def read_history(reader: storage.Reader, name: str, revision: int, indexes: Indexes) -> tuple[CursorAction, ...]:
-    """Return a cursor's newest actions, and cache them like `read_listing`, which must have been called first."""
-    index = indexes[name]
+    """Return a cursor's newest actions, and cache them like `read_listing`."""
+    index = indexes.get(name) or read_index(reader, name, indexes)
     history = index.history
     if history is None or history.revision != revision:
         actions = read_actions(reader, name, max(index.count - _LISTED_MAX, 0)) if index.count else []

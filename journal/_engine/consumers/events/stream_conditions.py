@@ -35,6 +35,11 @@ class StreamCondition:
     def __call__(self) -> bool:
         return self.is_true()
 
+    def note_harmless_event(self) -> None:
+        """Note that the turn itself has appended one event to the stream, which doesn't change the answer."""
+        if self.false_at is not None:
+            self.false_at += 1
+
     def can_be_guarded(self, ctx: Context) -> Steps[bool]:
         """Return whether `commit` is likely to succeed. It wouldn't if the last drain has left entries behind."""
         yield from ()
