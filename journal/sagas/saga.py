@@ -138,7 +138,8 @@ class Saga(Generic[T]):
     def cancel(self, j: Journal | AsyncJournal, id: _Id, reason: str = "cancelled", *, actor: str = "") -> Any:
         """Keep any further step from starting, and let `consumer` or `recover` undo those that have happened.
 
-        This does nothing if the saga is already being undone, or has been.
+        A step that was just about to start may still run, and is then undone too. This does nothing if the saga is
+        already being undone, or has been.
 
         Raises:
             Refused: The saga hasn't started, is done, or has reached a step whose undo is impossible.
