@@ -9,5 +9,6 @@ checks cursors and the in-doubt limits, and `shop/` checks timers, compensations
 `outages/` checks that healthy events don't wait for another provider's failures or slowness, and that naming a provider
 doesn't starve its healthy tenants. `batches/` checks `recover` with `keep_going` against the providers' books.
 `releases/` checks that a changed key never repeats an effect, and that a program which keeps its keys isn't stopped.
-The planted bugs in each `bugs.py` show that these checks can fail.
+`backlogs.py` checks that an event which was read ahead gets no turn once an operator has parked or removed it.
+The planted bugs in that file and in each `bugs.py` show that these checks can fail.
 """

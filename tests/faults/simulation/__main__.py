@@ -3,6 +3,7 @@
 import argparse
 from collections import Counter
 
+from tests.faults.simulation.backlogs import BacklogSimulation
 from tests.faults.simulation.batches.workload import BatchSimulation
 from tests.faults.simulation.commands import CommandSimulation
 from tests.faults.simulation.consumers import ConsumerSimulation
@@ -17,6 +18,7 @@ WORKLOADS: dict[str, list[type[Simulation]]] = {
     "commands": [CommandSimulation],
     "consumers": [ConsumerSimulation, ShopSimulation, OutageSimulation, BatchSimulation, ReleaseSimulation],
     "outages": [OutageSimulation],
+    "backlogs": [BacklogSimulation],
     "batches": [BatchSimulation],
     "releases": [ReleaseSimulation],
 }

@@ -68,7 +68,9 @@ class Tenants:
     def __init__(self, sim: ConsumerSimulation, name_count: int) -> None:
         self.names = [f"provider-{number}" for number in range(name_count)]
         self._sim = sim
-        self._tenants = [f"tenant-{number}" for number in range(max(TENANTS_MIN, TENANTS_PER_NAME * name_count))]
+        count = sim._settings.get("tenants") or max(TENANTS_MIN, TENANTS_PER_NAME * name_count)
+        self._tenants = [f"tenant-{number}" for number in range(count)]
+        self._retired: set[str] = set()
         self._outages: dict[str, list[str]] = {each: [] for each in self._tenants + self.names}
         self._appended = 0
         self._sdk_share = sim.setting("sdks", 0, 0.3, 0.8)
@@ -94,6 +96,8 @@ class Tenants:
         """Append one or a few events to a stream. Some have no effect."""
         sim = self._sim
         tenant = sim.random.choice(self._tenants)
+        if tenant in self._retired:
+            return
         op_ids = []
         for _ in range(min(sim.random.choice((1, 1, 2)), EVENTS_MAX - self._appended)):
             self._appended += 1
@@ -115,6 +119,15 @@ class Tenants:
             provider.name = sim.random.choice(self.names)
             if sim.chance(0.9):  # The others depend on their tenant, so a failing provider sometimes answers.
                 provider.outage = self._outages[provider.name]
+
+    def break_all(self, faults: tuple[str, ...]) -> None:
+        """Give every tenant the same outage."""
+        for tenant in self._tenants:
+            self._start_outage(tenant, faults)
+
+    def retire(self, tenant: str) -> None:
+        """Append no further events to a stream."""
+        self._retired.add(tenant)
 
     def repair_all(self) -> None:
         """End every outage."""

@@ -6,6 +6,7 @@ from typing import Final
 import pytest
 
 from journal._engine.effects import ledger
+from tests.faults.simulation.backlogs import BACKLOG_BUGS, BacklogSimulation
 from tests.faults.simulation.batches.bugs import BATCH_BUGS
 from tests.faults.simulation.batches.workload import BatchSimulation
 from tests.faults.simulation.bugs import COMMAND_BUGS, CONSUMER_BUGS, EFFECT_BUGS, Bug
@@ -28,6 +29,7 @@ WORKLOADS: Final = {
     ConsumerSimulation: CONSUMER_BUGS,
     ShopSimulation: SHOP_BUGS,
     OutageSimulation: OUTAGE_BUGS,
+    BacklogSimulation: BACKLOG_BUGS,
     BatchSimulation: BATCH_BUGS,
     ReleaseSimulation: RELEASE_BUGS,
 }
@@ -36,6 +38,7 @@ CONSUMER_SEEDS_MIN: Final = {
     ConsumerSimulation: 30,
     ShopSimulation: 20,
     OutageSimulation: 40,
+    BacklogSimulation: 8,
     BatchSimulation: 12,
     ReleaseSimulation: 30,
 }

@@ -12,7 +12,7 @@ import journal
 from journal import Committed, Intent, Journal
 from journal._base.storage import PAGE_BYTES_MAX
 from tests.support.stubs import RecordingLogger
-from tests.support.threads import TIMEOUT_SECONDS
+from tests.support.threads import TIMEOUT_SECONDS, wait_until
 
 EVENTS = 160
 
@@ -106,3 +106,22 @@ def test_intents_does_not_get_an_event_whose_stream_was_reset_after_it_was_read_
         j.wait_for_cursor("mail", last.position, timeout=TIMEOUT_SECONDS)
 
     assert seen == ["0", "1", "2"]
+
+
+def test_event_that_was_read_ahead_waits_for_the_confirmation_of_a_restore(j: Journal) -> None:
+    leave_waiting(j, ["shop"] * 5)
+    sent: list[str] = []
+
+    def send(event: Committed) -> None:
+        sent.append(event.op_id)
+        if event.op_id == "2":
+            j._store.mark_restored()
+
+    def intents(event: Committed) -> list[Intent]:
+        guarantee = "forever" if event.op_id == "0" else False
+        return [Intent(event.effect_key("send"), lambda: send(event), idempotent=guarantee)]
+
+    with j.consumer("mail", intents=intents, concurrency=32):
+        wait_until(lambda: j.admin.consumers()[0].reason == "restored")
+
+    assert sent == ["0", "1", "2"]
