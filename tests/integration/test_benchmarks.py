@@ -244,10 +244,10 @@ def test_recover_part_compares_each_workload_with_the_baseline(tmp_path: Path) -
 
     output = subprocess.check_output([sys.executable, "-m", "benchmarks", *arguments], cwd=ROOT, text=True)
 
-    assert len(compared_rows(output, "Events per second")) == 8
+    assert len(compared_rows(output, "Events per second")) == 9
     assert compared_rows(output, "CPU time") == {"An instant effect", "An effect of 20 ms"}
     assert compared_rows(output, "Commits to") == {"One event at a time"}
-    assert output.count(": met") + output.count(": **missed**") == 11
+    assert output.count(": met") + output.count(": **missed**") == 12
 
 
 @pytest.mark.slow(nightly=True)

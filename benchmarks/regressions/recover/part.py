@@ -13,8 +13,8 @@ SAMPLES_PER_ROUND = 2
 QUICK_EVENTS = 2
 CPU_RATIO_MAX = 1.25
 RATE_RATIOS_MIN = {
-    "LMDB": {"ordered": 0.9, "consume": 0.9, "streams": 0.95, "instant": 0.5, "settled": 0.5},
-    "PostgreSQL": {"ordered": 0.9, "consume": 0.9, "streams": 0.95},
+    "LMDB": {"ordered": 0.9, "consume": 0.9, "drain": 0.9, "streams": 0.95, "instant": 0.5, "settled": 0.5},
+    "PostgreSQL": {"ordered": 0.9, "consume": 0.9, "drain": 0.9, "streams": 0.95},
 }
 
 
@@ -36,6 +36,7 @@ WORKLOADS = {
     f"Settled events, {WORKERS} workers": Workload("settled", 500, WORKERS),
     f"A consumer, effects of 20 ms, {WORKERS} workers": Workload("consume", 960, WORKERS, EFFECT_SECONDS),
     f"A consumer, instant effects in {sampler.STREAMS} streams, INFO logging": Workload("streams", 500, WORKERS),
+    f"A consumer after an outage, instant effects, {WORKERS} workers": Workload("drain", 2_000, WORKERS),
     "An instant effect": Workload("live", 20, WORKERS),
     "An effect of 20 ms": Workload("live", 20, WORKERS, EFFECT_SECONDS),
     "One event at a time": Workload("commits", 20, WORKERS, EFFECT_SECONDS),
@@ -101,7 +102,8 @@ def _costs(
         for process in processes:
             location = backend.new_location()
             cases[process] = stack.enter_context(versions.sampling(process, workload, location))
-        warm_up_samples, samples = (0, 1) if options.quick else (1, SAMPLES_PER_ROUND)
+        is_long = workload.case == "drain"  # One sample takes seconds, and its outage warms the process up.
+        warm_up_samples, samples = (0, 1) if options.quick or is_long else (1, SAMPLES_PER_ROUND)
         measure.in_rounds(cases, warm_up_samples)
         return measure.in_samples(cases, rounds=options.rounds, samples=samples)
 

@@ -128,6 +128,35 @@ def _info_lines() -> Iterator[None]:
             logger.removeHandler(handler)
 
 
+def _drained(j: journal.Journal, events: int, workers: int, effect_seconds: float) -> Samples:
+    """Yield the times from the restart of a consumer until it has saved its cursor after the backlog of an outage.
+
+    The provider is down until the consumer has read every event. Its circuit breaker opens after the first failures,
+    so most of the events have only waited.
+    """
+
+    def refuse(_event: journal.Committed) -> None:
+        raise journal.NotPerformed("the provider is down")
+
+    options = {"start": "beginning", "concurrency": workers}
+    while True:
+        _store_backlog(j, events)
+        last = j.head()
+        deadline = time.monotonic() + TIMEOUT_SECONDS
+        with j.consumer("bank", intents=partial(_intents, refuse), **options):
+            while not any(each.deferred_events == events for each in j.admin.consumers()):
+                if time.monotonic() > deadline:
+                    raise RuntimeError(f"the consumer hasn't read all events within {TIMEOUT_SECONDS} seconds")
+                time.sleep(0.05)
+        bank = _Bank(effect_seconds)
+        started = time.perf_counter()
+        with j.consumer("bank", intents=partial(_intents, bank.send), **options):
+            j.wait_for_cursor("bank", last, timeout=TIMEOUT_SECONDS)
+            seconds = time.perf_counter() - started
+        bank.check(events)
+        yield seconds / events
+
+
 def _settled(j: journal.Journal, events: int, workers: int, effect_seconds: float) -> Samples:
     cursor = _store_backlog(j, events)
     _recover_seconds(j, cursor, SETUP_WORKERS, effect_seconds, expected=events)
@@ -180,6 +209,7 @@ def main() -> None:
         "settled": _settled,
         "consume": _consumed,
         "streams": _in_streams,
+        "drain": _drained,
         "live": _live,
         "commits": _commits,
     }
