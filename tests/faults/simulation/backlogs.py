@@ -10,10 +10,10 @@ from greenlet import getcurrent
 
 import journal
 from journal._base.format.records import OperationRecord, is_erased
-from journal._base.primitives.requests import Watch
-from journal._base.storage import Reader, StoredRow
+from journal._base.primitives.requests import Steps, Watch
+from journal._base.storage import StoredRow
 from journal._engine.consumers.concurrent import feed, saver
-from journal._engine.consumers.concurrent.feed import Backlog
+from journal._engine.consumers.concurrent.feed import Backlog, Feed
 from journal._engine.consumers.events.effect_calls import ConsumerWork
 from journal._engine.consumers.repairs.known_actions import KnownActions
 from journal._engine.log.streams import read_epoch
@@ -74,7 +74,7 @@ class BacklogSimulation(ConsumerSimulation):
         return events
 
     def patch_runtime(self, patch: pytest.MonkeyPatch) -> None:
-        real_read, real_take, real_wake = Backlog.read, Workers.take_ended, Workers.wake_on_end
+        real_read, real_take, real_wake = Feed.read_again, Workers.take_ended, Workers.wake_on_end
 
         real_init = Backlog.__init__
 
@@ -82,10 +82,10 @@ class BacklogSimulation(ConsumerSimulation):
             real_init(backlog, *arguments)
             self._backlogs[current_call.get()] = backlog
 
-        def read(backlog: Backlog, position: int, reader: Reader) -> ConsumerWork | None:
+        def read_again(events: Feed, position: int) -> Steps[ConsumerWork | None]:
             call = current_call.get()
-            ahead = backlog._ahead.get(position)
-            work = real_read(backlog, position, reader)
+            ahead = events.backlog._ahead.get(position)
+            work = yield from real_read(events, position)
             if work is not None:
                 self.coverage[USED] += work is ahead
                 self.check(position not in self._removed.get(call, ()), "removed event got a turn", position)
@@ -107,7 +107,7 @@ class BacklogSimulation(ConsumerSimulation):
         patch.setattr(saver, "SAVE_SECONDS", 10)  # A save would notice the operator's action first.
         patch.setattr(feed, "_KEEP_SECONDS", self.setting("keep", 1, 10))
         patch.setattr(Backlog, "__init__", init)
-        patch.setattr(Backlog, "read", read)
+        patch.setattr(Feed, "read_again", read_again)
         patch.setattr(Workers, "take_ended", take_ended)
         patch.setattr(Workers, "wake_on_end", wake_on_end)
 

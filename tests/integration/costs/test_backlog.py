@@ -1,5 +1,6 @@
 """Round trips and memory of a consumer that drains a backlog on PostgreSQL, and what reading ahead must not hide."""
 
+import asyncio
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
@@ -71,6 +72,31 @@ def test_waiting_events_share_their_round_trips(j: Journal, counts: Counter[str]
     assert counts["trips"] <= 2 * EVENTS
 
 
+def test_waiting_events_share_their_round_trips_with_asyncio(
+    j: Journal, postgres_url: str, counts: Counter[str]
+) -> None:
+    leave_waiting(j, [f"shop-{number % 20}" for number in range(EVENTS)])
+
+    async def drain_in_tasks() -> None:
+        sent = asyncio.Semaphore(0)
+
+        async def send() -> None:
+            sent.release()
+
+        async def intents(event: Committed) -> list[Intent]:
+            return [Intent(event.effect_key("send"), send, idempotent="forever")]
+
+        async with await journal.open_async(postgres_url, logger=RecordingLogger()) as other:
+            counts.clear()
+            async with other.consumer("mail", intents=intents, concurrency=32), asyncio.timeout(TIMEOUT_SECONDS):
+                for _ in range(EVENTS):
+                    await sent.acquire()
+
+    asyncio.run(drain_in_tasks())
+
+    assert counts["trips"] <= 2 * EVENTS
+
+
 def test_bytes_that_are_read_ahead_are_bounded_if_large_events_follow_small_ones(
     j: Journal, counts: Counter[str]
 ) -> None:
@@ -91,6 +117,7 @@ def test_intents_does_not_get_an_event_whose_stream_was_reset_after_it_was_read_
     seen: list[str] = []
 
     def reset() -> None:
+        j.wait_for_cursor("mail", events[1].position, timeout=TIMEOUT_SECONDS)  # The reset needs that save.
         if release == "dismiss":
             j.admin.dismiss_stream("mail", "shop", actor="ann", reason="gone", force=True)
         else:

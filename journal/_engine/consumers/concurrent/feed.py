@@ -119,6 +119,9 @@ class Feed:
 
     def read_again(self, position: int) -> Steps[ConsumerWork | None]:
         """Read an event in its turn. Return `None` if it was erased or its stream was reset."""
+        # With asyncio, a `Read` lets the workers run. Each would then commit alone, before the next one has started.
+        if self.backlog.is_confirmed() and position in self.backlog:
+            return self.backlog.take(position)
         work = yield from Read(partial(self.backlog.read, position), is_long=True)
         if work is None:
             yield from self.check_not_compacted()
@@ -198,6 +201,9 @@ class Backlog:
         self._expires_at = 0.0
         self._confirmed_until = 0.0
 
+    def __contains__(self, position: int) -> bool:
+        return position in self._ahead
+
     def read(self, position: int, reader: storage.Reader) -> ConsumerWork | None:
         """Return an event for its turn, or `None` if it was erased or its stream was reset."""
         if position in self._ahead and not self.is_confirmed():
@@ -205,9 +211,13 @@ class Backlog:
         if position not in self._ahead and self._ctx.store.is_remote:
             with contextlib.suppress(CorruptRecordError):  # It may be another event's, which reports it in its turn.
                 self._read_with_next(position, reader)
-        work = self._ahead.pop(position, None) or self._source.read_undecoded([position], reader).get(position)
-        if work is None:
-            return None
+        if position not in self._ahead:
+            self._ahead |= self._source.read_undecoded([position], reader)
+        return self.take(position) if position in self._ahead else None
+
+    def take(self, position: int) -> ConsumerWork:
+        """Remove an event that is in memory, and return it decoded."""
+        work = self._ahead.pop(position)
         self._events_per_read = min(storage.PAGE_BYTES_MAX // (2 * work.size_bytes), _EVENTS_PER_READ)
         return self._source.decode(work)
 
