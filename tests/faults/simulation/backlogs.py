@@ -144,7 +144,7 @@ class BacklogSimulation(ConsumerSimulation):
     def _race_with_coordinator(self) -> None:
         """Stall the calling coordinator while the operator removes an event, so that it can't follow the cursor."""
         if self.has_faults and (ahead := self._read_ahead()) and self.chance(self._stall_share):
-            self._race(self.random.choice(sorted(ahead)), self.random.choice(("erasures", "resets")))
+            self._race(self.random.choice(sorted(ahead)), self.setting("removal", "erasures", "resets"))
             operator = self.calls[-1]
             while operator in self.calls and isinstance(getcurrent(), Thread):
                 pause(10)
@@ -178,9 +178,14 @@ class BacklogSimulation(ConsumerSimulation):
         self.start(f"{race} of {position}", act, count, REJECTIONS, is_sync=True)
 
 
+_STALLED: Final[dict[str, Any]] = {"races": 0, "keep": 10, "stalls": 0.3}
+
 BACKLOG_BUGS: Final = {
-    "what was read ahead is not confirmed": Bug(
-        Backlog, "_confirm", lambda *_: None, "removed event", {"races": 0, "keep": 10, "stalls": 0.3}
+    "reset event is not confirmed": Bug(
+        Backlog, "_confirm", lambda *_: None, "removed event", _STALLED | {"removal": "resets"}
+    ),
+    "erased event is not confirmed": Bug(
+        Backlog, "_confirm", lambda *_: None, "removed event", _STALLED | {"removal": "erasures"}
     ),
     "what was read ahead never expires": Bug(Backlog, "drop_expired", lambda *_: math.inf, "stay in memory"),
     "park is ignored in a turn": Bug(

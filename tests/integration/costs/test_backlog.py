@@ -24,14 +24,17 @@ def j(postgres_url: str) -> Iterator[Journal]:
         yield opened
 
 
-def consumer(j: Journal, send: Callable[[Committed], object]) -> AbstractContextManager[object]:
-    def intents(event: Committed) -> list[Intent]:
-        return [Intent(event.effect_key("send"), lambda: send(event), idempotent="forever")]
+def one_effect(send: Callable[[Committed], object]) -> Callable[[Committed], list[Intent]]:
+    return lambda event: [Intent(event.effect_key("send"), lambda: send(event), idempotent="forever")]
 
+
+def consumer(j: Journal, intents: Callable[[Committed], list[Intent]]) -> AbstractContextManager[object]:
     return j.consumer("mail", intents=intents, start="beginning", concurrency=32, retry=journal.Retry(initial=3600))
 
 
-def leave_waiting(j: Journal, streams: list[str], sizes: Sequence[int] = ()) -> list[Any]:
+def leave_waiting(
+    j: Journal, streams: list[str], sizes: Sequence[int] = (), intents_with: Any = one_effect
+) -> list[Any]:
     """Append an event to each stream in the list, and let the first of each stream fail."""
 
     def send(event: Committed) -> None:
@@ -45,17 +48,17 @@ def leave_waiting(j: Journal, streams: list[str], sizes: Sequence[int] = ()) -> 
             events.append((f"healthy-{number}", "only", ""))
     stored = j.append_across([*events, ("healthy", "last", "")])
     healthy = [event for event in stored if event.stream not in streams]
-    with consumer(j, send):
+    with consumer(j, intents_with(send)):
         for event in healthy:
             j.wait_for_cursor("mail", event.position, only=True, timeout=TIMEOUT_SECONDS)
     return [event for event in stored if event.stream in streams]
 
 
-def drain(j: Journal, count: int, send: Callable[[Committed], object]) -> None:
+def drain(j: Journal, count: int, send: Callable[[Committed], object], intents_with: Any = one_effect) -> None:
     """Run the consumer until it has sent some events. `wait_for_cursor` would add round trips of its own."""
     sent = threading.Semaphore(0)
 
-    with consumer(j, lambda event: send(event) or sent.release()):
+    with consumer(j, intents_with(lambda event: send(event) or sent.release())):
         for _ in range(count):
             assert sent.acquire(timeout=TIMEOUT_SECONDS)
 
@@ -70,6 +73,21 @@ def test_waiting_events_share_their_round_trips(j: Journal, counts: Counter[str]
 
     assert sorted(sent) == [event.position for event in events]
     assert counts["trips"] <= 2 * EVENTS
+
+
+def test_events_that_failed_at_their_second_effect_share_their_round_trips(j: Journal, counts: Counter[str]) -> None:
+    def intents_with(send: Callable[[Committed], object]) -> Callable[[Committed], list[Intent]]:
+        return lambda event: [
+            Intent(event.effect_key("charge"), str, idempotent="forever"),
+            Intent(event.effect_key("send"), lambda: send(event), idempotent="forever"),
+        ]
+
+    leave_waiting(j, [f"shop-{number}" for number in range(EVENTS)], intents_with=intents_with)
+    counts.clear()
+
+    drain(j, EVENTS, lambda _: None, intents_with)
+
+    assert counts["trips"] <= 3 * EVENTS  # Usually below 2, but it depends on how many workers share each read.
 
 
 def test_waiting_events_share_their_round_trips_with_asyncio(
