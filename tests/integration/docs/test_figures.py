@@ -68,6 +68,7 @@ def test_each_saved_result_names_a_commit() -> None:
         ("throughput/rows", "Rows per second", (0, 1, 2, 3)),
         ("throughput/rows", "Milliseconds for", (0, 1, 2, 3)),
         ("throughput/sagas", "Sagas per second", (0, 1, 2, 3, 4)),
+        ("throughput/sagas", "The same sagas on PostgreSQL", (0, 1, 2, 3, 4)),
         ("throughput/sagas", "Milliseconds for `unfinished`", (0, 1)),
         ("throughput/limit", "## LMDB", (0, 1, 3, 5, 6)),
         ("throughput/limit", "## PostgreSQL", (0, 1, 3, 5, 6)),
@@ -100,6 +101,32 @@ def test_throughput_in_the_readme_matches() -> None:
     one_stream, _, recover, _, _keep_going, consumer, with_asyncio, *_ = saved("overview", "Equal work")
 
     assert quotes("README.md", one_stream[5], consumer[5], recover[5], with_asyncio[5])
+
+
+def test_sagas_and_rows_in_the_readme_match() -> None:
+    in_caller, _, burst, _ = select(saved("throughput/sagas", "Sagas per second"), 4)
+    on_postgres = select(saved("throughput/sagas", "The same sagas on PostgreSQL"), 4)
+
+    assert quotes("README.md", *in_caller, *burst, *on_postgres[0], *on_postgres[1])
+    assert quotes("README.md", saved("throughput/rows", "Rows per second")[0][3])
+
+
+def test_comparisons_with_a_baseline_match() -> None:
+    [(_, rate, _, ratio, _)] = saved("regressions/drain", "## PostgreSQL")
+
+    assert quotes(PAGE, rate, ratio)
+    assert quotes(PAGE, saved("regressions/streams", "## LMDB")[0][3])
+
+
+def test_lone_request_matches() -> None:
+    assert quotes(PAGE, saved("latency/lone", "A lone request")[0][1])
+
+
+def test_growth_of_sagas_and_lists_matches() -> None:
+    rows = re.findall(r"\*\*([\d.]+)\*\* / [\d.]+ +\| At most 12: (\S+)", read("benchmarks/results/scale/wide.md"))
+    missed = [ratio for ratio, verdict in rows if verdict != "met"]
+
+    assert quotes(PAGE, len(missed), len(rows), max(missed, key=float))
 
 
 def test_cost_of_a_mirror_matches() -> None:
