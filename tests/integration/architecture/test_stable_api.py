@@ -128,11 +128,15 @@ def test_views_have_the_documented_columns(postgres_url: str) -> None:
     assert {view: columns[view] for view in documented} == documented
 
 
-def test_programs_of_the_readme_use_only_stable_names() -> None:
-    programs = [block.text for block in read_blocks(ROOT / "README.md") if block.language == "python"]
+def test_readme_only_uses_provisional_names_for_the_saga_and_the_list() -> None:
+    blocks = [block for block in read_blocks(ROOT / "README.md") if block.language == "python"]
 
-    assert any("recover(" in program for program in programs)
-    assert {name for program in programs for name in unstable_uses(program)} == set()
+    assert {block.title: set(unstable_uses(block.text)) for block in blocks} == {
+        "shop.py": set(),
+        "web.py": set(),
+        "saga.py": {"Saga", "SagaState", "Step", "Undo", "id", "reducer", "status"},
+        "payouts.py": {"Row", "run_rows", "exit_status", "id"},
+    }
 
 
 @pytest.mark.parametrize(

@@ -63,6 +63,15 @@ def test_server_finishes_the_interrupted_order_and_charges_a_new_one() -> None:
     assert "no differences found" in cli.run("audit", "logs", "shop.journal", "shop.log").stdout
 
 
+@pytest.mark.parametrize("name, output", [("saga", "undone\n"), ("payouts", "")])
+def test_saga_and_list_each_make_two_calls_however_often_they_run(name: str, output: str) -> None:
+    assert cli.run("init", f"{name}.journal").exit_code == 0
+
+    assert [python(f"{name}.py") for _ in range(2)] == [output, output]
+
+    assert list(FakeProvider("bank.db").deliveries().values()) == [1, 1]
+
+
 def test_shop_charges_nobody_if_its_journal_is_missing() -> None:
     python("shop.py")
     pathlib.Path("shop.journal").rename("unmounted")
