@@ -76,3 +76,40 @@ def test_first_failure_reaches_sentry_with_its_stack(tmp_path: pathlib.Path, mon
     innermost = original["stacktrace"]["frames"][-1]
     assert innermost["function"] == "charge"
     assert "vars" not in innermost
+
+
+TAGS_IN_TWO_WORKERS = """
+import threading
+
+events = queue.Queue()
+sentry_sdk.get_client().options["before_send"] = lambda event, hint: events.put(event)
+has_tagged = {"ann": threading.Event(), "bob": threading.Event()}
+
+def charge(customer):
+    sentry_sdk.set_tag("customer", customer)
+    has_tagged[customer].set()
+    if customer == "ann":
+        has_tagged["bob"].wait(60)
+        raise LookupError(customer)
+
+def charges(event):
+    return [journal.Intent(event.effect_key("charge"), lambda: charge(event.stream), permanent=LookupError)]
+
+with tracking.open_journal(":memory:") as j, j.consumer("charges", intents=charges, concurrency=2):
+    j.append("ann", 7, op_id="7")
+    has_tagged["ann"].wait(60)
+    j.append("bob", 8, op_id="8")
+    while "exception" not in (event := events.get(timeout=60)):
+        pass
+print(json.dumps(event))
+"""
+
+
+def test_tag_of_one_worker_labels_the_error_of_another(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    write_files(ROOT / "docs/operate/monitor.md")
+
+    program = SETUP + TAGS_IN_TWO_WORKERS
+    event = json.loads(subprocess.check_output([sys.executable, "-c", program], env=os.environ | {"SENTRY_DSN": ""}))
+
+    assert (event["exception"]["values"][0]["value"], event["tags"]["customer"]) == ("ann", "bob")

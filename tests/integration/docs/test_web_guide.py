@@ -93,6 +93,40 @@ def test_order_is_pending_until_the_bank_is_back(flask_client: FlaskClient) -> N
     assert bank.deliveries() == {"7": 1}
 
 
+@pytest.mark.parametrize("has_own_context, rows", [(True, ["7"]), (False, [])])
+def test_row_survives_the_rollback_of_another_worker_only_in_its_own_context(
+    has_own_context: bool, rows: list[str]
+) -> None:
+    if not has_own_context:
+        edit("sales.py", "with app.app_context():", "if True:")
+    sales, declined = import_module("sales"), import_module("payments").Declined
+    orders = journal.Saga("order", int, [sales.book], permanent=declined)
+    session, commit = sales.db.session, sales.db.session.commit
+    has_row, has_rolled_back = threading.Event(), threading.Event()
+
+    def commit_first_order_after_the_second_has_failed() -> None:
+        if has_row.is_set():
+            session.rollback()
+            has_rolled_back.set()
+            raise declined
+        has_row.set()
+        assert has_rolled_back.wait(WAIT_SECONDS)
+        commit()
+
+    session.commit = commit_first_order_after_the_second_has_failed
+    with sales.app.app_context(), contextlib.ExitStack() as cleanup:
+        cleanup.callback(sales.db.engine.dispose)
+        cleanup.callback(session.remove)
+        sales.db.create_all()
+        with journal.open(JOURNAL, state=orders.reducer) as j, orders.consumer(j):
+            orders.start(j, "7", 900)
+            assert has_row.wait(WAIT_SECONDS)
+            orders.start(j, "8", 900)
+            wait_until(lambda: [orders.get(j, order).status for order in "78"] == ["done", "undone"])
+
+        assert [sale.order for sale in session.query(sales.Sale)] == rows
+
+
 @contextlib.contextmanager
 def gunicorn() -> Iterator[httpx.Client]:
     with socket.create_server(("127.0.0.1", 0)) as listener:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import journal
-from journal import Committed, Intent, Journal, RetryAfter
+from journal import Committed, Intent, Journal, RetryAfter, Saga, Step, Undo, Wait
 from journal.testing import FakeProvider, Work, crash_points, explore
 
 HOUR = timedelta(hours=1)
@@ -100,6 +100,31 @@ def test_explore_reports_a_finished_event_that_waits_in_a_replay() -> None:
 
     with pytest.raises(AssertionError, match="was finished, but in a replay it isn't ready"):
         explore(scenario)
+
+
+def test_saga_that_polls_ends_done_or_undone_in_every_history() -> None:
+    in_force: set[str] = set()
+
+    def step(name: str) -> Step[int]:
+        undo = Undo(lambda _server, _result: in_force.discard(name), idempotent="forever", reconcile="repeat")
+        return Step(name, lambda _server: in_force.add(name), undo=undo, idempotent="forever", reconcile="repeat")
+
+    answers: list[str | None] = []
+    ready = Wait[int]("ready", timeout=HOUR, poll=lambda _server: answers.pop() if answers else "up", every=60)
+    servers = Saga("server", int, [step("create"), ready, step("publish")])
+    endings: set[tuple[str, str | None]] = set()
+
+    def scenario(j: Journal, work: Work) -> None:
+        in_force.clear()
+        answers[:] = [None, None]
+        servers.start(j, "1", 1)
+        assert not work(servers.intents(j), meanwhile={"Ann cancels": partial(servers.cancel, j, "1", "cancelled")})
+        server = servers.get(j, "1")
+        assert in_force == {"done": {"create", "publish"}, "undone": set()}[server.status]
+        endings.add((server.status, server.reason))
+
+    explore(scenario, state=servers.reducer, surprises=1)
+    assert endings == {("done", None), ("undone", "cancelled"), ("undone", "timed out")}
 
 
 def test_crash_points_restarts_a_service_until_its_event_is_ready() -> None:
