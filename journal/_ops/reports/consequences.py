@@ -98,11 +98,17 @@ class Forecast:
             is_sent, when = False, "unless your code returns its key again, but a new key that replaces it can be"
         else:
             is_sent, when = self._for_consumer(event, effect.stream, resend=resend)
+        return Consequence(
+            f"It {'will' if is_sent else 'will not'} be sent {when}.", is_sent, self._warnings(effect, event)
+        )
+
+    def _warnings(self, effect: EffectDetail, event: ConsumedEvent | None) -> tuple[str, ...]:
+        """Return the risks of recording that an effect didn't happen."""
         warnings = [_CONDITION_NOTICE] if effect.record.gave_up == UNWANTED else []
         warnings.append(_LOGGED_WARNING if has_logged_success(self._store, effect) else _DUPLICATE_WARNING)
         if event is not None and event.later_events and not event.is_row:
             warnings.append(LATER_EVENTS_WARNING)
-        return Consequence(f"It {'will' if is_sent else 'will not'} be sent {when}.", is_sent, tuple(warnings))
+        return tuple(warnings)
 
     def _for_row(self, event: ConsumedEvent, row_id: str, *, resend: bool) -> tuple[bool, str]:
         """Follow `RowGate`, which only lets a row's latest version send, unless an operator has stopped the row."""

@@ -81,16 +81,9 @@ class Outages:
 
         # A script that has ended holds nothing back. Unless it has left events untried, its failures say it all.
         self._has_ended = keeps_going(facts.row) and not facts.is_running
-        queues = waiting.saved.slow_providers if facts.is_running else ()
-        circuits = [each for each in self._circuits.values() if self._shows_outage(each)]
-        failing = [*circuits, *(queue for queue in queues if self._keeps_failing(queue.provider))]
-        named = [self._of_circuit(circuit) for circuit in failing]
-        named += self._partial_outages({outage.provider for outage in named})
-        slow = [queue for queue in queues if queue not in failing]
-        named += [Outage(queue.provider, queue.waiting, failed=0, uncertain=0, is_slow=True) for queue in slow]
-        unsaved = waiting.saved.open_circuits_total - len(waiting.circuits) if waiting.circuits else 0
+        named, total = self._of_providers()
         self.listed = (*self._own_outage(), *named[:_LISTED_MAX])
-        self.unlisted = max(len(named), len(circuits) + unsaved) - len(named[:_LISTED_MAX])
+        self.unlisted = total - len(named[:_LISTED_MAX])
         self.widespread = {each.provider for each in (*self.listed, *named) if self._is_widespread(each)}
 
     def problems(self) -> Iterator[Problem]:
@@ -168,6 +161,19 @@ class Outages:
             provider = "the provider" if outage.provider is None else f"provider {outage.provider!r}"
             purpose = f"If {provider} is back, and you don't want to wait for the backoffs, retry {{subject}}"
             yield from to_retry(self._facts, None, purpose, "the provider is back")
+
+    def _of_providers(self) -> tuple[list[Outage], int]:
+        """Return the providers' known outages, and a total that includes the open circuits that weren't saved."""
+        waiting = self._facts.waiting
+        queues = waiting.saved.slow_providers if self._facts.is_running else ()
+        circuits = [each for each in self._circuits.values() if self._shows_outage(each)]
+        failing = [*circuits, *(queue for queue in queues if self._keeps_failing(queue.provider))]
+        named = [self._of_circuit(circuit) for circuit in failing]
+        named += self._partial_outages({outage.provider for outage in named})
+        slow = [queue for queue in queues if queue not in failing]
+        named += [Outage(queue.provider, queue.waiting, failed=0, uncertain=0, is_slow=True) for queue in slow]
+        unsaved = waiting.saved.open_circuits_total - len(waiting.circuits) if waiting.circuits else 0
+        return named, max(len(named), len(circuits) + unsaved)
 
     def _of_circuit(self, circuit: CircuitRow) -> Outage:
         failed = circuit.failed or len(self._by_provider[circuit.provider])  # An earlier release hasn't saved it.

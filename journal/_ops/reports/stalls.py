@@ -159,18 +159,12 @@ def _missing_process(facts: CursorFacts, due: Committed | None, due_at: int) -> 
     may_wait = waiting.not_ready and not waiting.blocked and not _has_died(facts)
     if not (due or queued) and (may_wait or not (facts.first or waiting.deferred)):
         return
-    # Once a consumer with several workers has deferred a retry, its backoff decides when it's due.
-    due_at = min([due_at, *(() if waiting.deferred else queued)])
-    active_at = max(row.active_at, facts.delay_ends_at)
-    if _has_died(facts):  # Nothing is going to end its backoffs and waits, so they don't put off the alarm.
+    if _has_died(facts):
         due = due or facts.first
-        due_at = min([due_at, *queued, *map(stored_at, filter(None, [facts.first]))])
-        # After a failure, `active_at` is the end of a backoff. That remains so if an action has cleared the failure.
-        newest = facts.survey.indexes[facts.name].newest
-        active_at = 0 if row.failure or (newest and newest.at >= row.active_at) else row.active_at
 
     # A call of `recover` may be catching up. If it only keeps retrying one effect, it must not make the alarm flap.
-    is_recent = not facts.has_lasted(max(due_at, row.at, active_at)) or (not row.failure and _running_effects(facts))
+    since = _unattended_since(facts, due_at, queued)
+    is_recent = not facts.has_lasted(since) or (not row.failure and _running_effects(facts))
     if not is_recent and not any(map(ledger.is_final, _recent_effects(facts, STUCK_SECONDS * 10**9))):
         # The event is only an example, so someone who asks about one stream doesn't get that of another.
         example = due if due and facts.selection.includes(due.stream) else None
@@ -178,6 +172,22 @@ def _missing_process(facts: CursorFacts, due: Committed | None, due_at: int) -> 
     elif facts.pause is None:
         advice = advice_for(row.kind, "stopped")
         yield facts.problem("stopped", _SUMMARIES["unattended"], blocks_others=True, advice=advice)
+
+
+def _unattended_since(facts: CursorFacts, due_at: int, queued: list[int]) -> int:
+    """Return since when a consumer has had work that is due, and has shown no activity."""
+    row = facts.row
+    if not _has_died(facts):
+        # Once a consumer with several workers has deferred a retry, its backoff decides when it's due.
+        due_at = min([due_at, *(() if facts.waiting.deferred else queued)])
+        return max(due_at, row.at, row.active_at, facts.delay_ends_at)
+
+    # Nothing is going to end a dead consumer's backoffs and waits, so they don't put off the alarm.
+    due_at = min([due_at, *queued, *map(stored_at, filter(None, [facts.first]))])
+    # After a failure, `active_at` is the end of a backoff. That remains so if an action has cleared the failure.
+    newest = facts.survey.indexes[facts.name].newest
+    active_at = 0 if row.failure or (newest and newest.at >= row.active_at) else row.active_at
+    return max(due_at, row.at, active_at)
 
 
 def _endless_event(facts: CursorFacts) -> Iterator[Problem]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -98,37 +98,32 @@ def _with_group(problem: Problem, group: Problem) -> Problem:
 
 def _describe_uncertain(survey: Survey, states: list[ledger.State], *, is_continued: bool) -> Iterator[Problem]:
     """Yield a problem for each group of effects with one cause, and for each effect that needs its own resolution."""
-    reason = "continued-effect" if is_continued else "uncertain-effect"
-    noun = "Uncertain effects that block nothing" if is_continued else "Uncertain effects"
-    depth = survey.depth.continued if is_continued else survey.depth.uncertain
+    if is_continued:
+        reason, noun, depth = "continued-effect", "Uncertain effects that block nothing", survey.depth.continued
+    else:
+        reason, noun, depth = "uncertain-effect", "Uncertain effects", survey.depth.uncertain
     grouped = {state.position: state for state in states[:depth]}
     is_cut = len(grouped) < len(states)
     urgent = {state.position for state in states if not is_continued or state.record.consumer in survey.scripts}
     through = max((state.position for state in states), default=0)
-    groups: defaultdict[object, list[EffectDetail]] = defaultdict(list)
-    for effect in details.effect_details(survey.store, grouped.values(), survey.indexes):
-        groups[effect.record.key if _needs_own_resolution(effect) else (None, effect.group)].append(effect)
 
-    blocking = {problem.key for cursor in survey.facts.cursors for problem in cursor.problems}
-    for effects in groups.values():
-        first = next((each for each in effects if each.record.key in blocking), effects[0])
+    for first, effects in _group_by_cause(survey, grouped.values()):
         listed = effects[: survey.depth.listed]
         is_alone = _needs_own_resolution(first)
-        advice = [CONTINUED_ADVICE] if is_continued else [ADVICE[each] for each in sorted(set(map(state_of, effects)))]
-        if first.was_resent:
-            advice.append(_RESENT_ADVICE)
+        advice = _advise(first, effects, is_continued=is_continued)
         if is_alone:
             remedies = for_attempt(survey.store, survey.indexes, grouped[first.record.position])
         else:
             remedies = _resolve_group(first, through, is_continued=is_continued)
         is_in_doubt = is_continued or any(effect.may_have_happened for effect in effects)
-        count = f"{'at least ' if is_cut and not is_alone else ''}{len(effects):,}"
+        is_lower_bound = is_cut and not is_alone
+        count = f"{'at least ' if is_lower_bound else ''}{len(effects):,}"
         yield Problem(
             reason if is_in_doubt else "failed-effect",
             f"{noun if is_in_doubt else 'Failed effects'} ({count})",
             any(effect.record.position in urgent for effect in effects),
             len(effects),
-            is_lower_bound=is_cut and not is_alone,
+            is_lower_bound=is_lower_bound,
             error=first.cause,
             key=first.record.key,
             group=None if is_alone else first.group,
@@ -136,10 +131,28 @@ def _describe_uncertain(survey: Survey, states: list[ledger.State], *, is_contin
             may_have_happened=first.may_have_happened,
             rows=tuple(_row_of(survey, effect) for effect in listed),
             advice="\n".join([*omitted(len(effects) - len(listed)), *advice]),
-            remedies=(*(to_retire(effect.silent_owner) for effect in effects if effect.silent_owner), *remedies),
+            remedies=(*_retire_silent_owners(effects), *remedies),
         )
     rest = states[len(grouped) :]
     yield from unlisted(reason, len(rest), noun.lower(), needs_operator=any(each.position in urgent for each in rest))
+
+
+def _group_by_cause(
+    survey: Survey, states: Iterable[ledger.State]
+) -> Iterator[tuple[EffectDetail, list[EffectDetail]]]:
+    """Yield an example of each group, and all of its effects. The example blocks a consumer if any of them does."""
+    groups: defaultdict[object, list[EffectDetail]] = defaultdict(list)
+    for effect in details.effect_details(survey.store, states, survey.indexes):
+        groups[effect.record.key if _needs_own_resolution(effect) else (None, effect.group)].append(effect)
+
+    blocking = {problem.key for cursor in survey.facts.cursors for problem in cursor.problems}
+    for effects in groups.values():
+        yield next((each for each in effects if each.record.key in blocking), effects[0]), effects
+
+
+def _advise(first: EffectDetail, effects: list[EffectDetail], *, is_continued: bool) -> list[str]:
+    advice = [CONTINUED_ADVICE] if is_continued else [ADVICE[each] for each in sorted(set(map(state_of, effects)))]
+    return [*advice, _RESENT_ADVICE] if first.was_resent else advice
 
 
 def _needs_own_resolution(effect: EffectDetail) -> bool:
@@ -154,6 +167,10 @@ def _row_of(survey: Survey, effect: EffectDetail) -> dict[str, object]:
     elif effect.was_resent:
         state += " (sent again since it was resolved)"
     return {"effect": labels.effect_label(survey.store, effect.record.key), "state": state, "key": effect.call}
+
+
+def _retire_silent_owners(effects: list[EffectDetail]) -> Iterator[Remedy]:
+    return (to_retire(effect.silent_owner) for effect in effects if effect.silent_owner)
 
 
 def _resolve_group(first: EffectDetail, through: int, *, is_continued: bool) -> Iterator[Remedy]:

@@ -78,29 +78,36 @@ def _describe_permanent(survey: Survey) -> Iterator[Problem]:
         if state.position not in listed:
             by_consumer[state.record.consumer].append(state)
     for name, states in sorted(by_consumer.items()):
-        effects = list(details.effect_details(survey.store, states[:limit], survey.indexes))
-        advice = [ADVICE[each] for each in sorted(set(map(state_of, effects)))]
-        purpose = "To see the history of {subject}, and how to resend it"
-        remedies = [Remedy("describe_effect", purpose, {"key": effect.record.key}) for effect in effects]
-        if name in survey.scripts:  # The alarm lasts until each failure is corrected, resent or dismissed.
-            purpose = "If {subject} shouldn't be tried again, dismiss it"
-            parked = cursor_actions.read_index(survey.store, name, survey.indexes).parked  # They have their own offers.
-            positions = (state.record.event_position for state in states[:limit])
-            events = ({"name": name, "position": position} for position in positions if position not in parked)
-            remedies += (Remedy("dismiss_event", purpose, event, "not needed") for event in events)
-        yield Problem(
-            "permanent-failure",
-            f"Permanent failures ({'at least ' if is_cut else ''}{len(states):,}, not retried)",
-            needs_operator=name in survey.scripts,
-            count=len(states),
-            is_lower_bound=is_cut,
-            consumer=name or None,
-            error=effects[0].cause,
-            key=effects[0].record.key,
-            rows=tuple(read_each(survey.store, _row_of, effects)),
-            advice="\n".join([*omitted(len(states) - len(effects)), *advice]),
-            remedies=tuple(remedies),
-        )
+        yield _describe_of_consumer(survey, name, states, limit, is_cut=is_cut)
+
+
+def _describe_of_consumer(
+    survey: Survey, name: str, states: list[ledger.State], limit: int | None, *, is_cut: bool
+) -> Problem:
+    """Describe one consumer's permanent failures, and list up to `limit` of them."""
+    effects = list(details.effect_details(survey.store, states[:limit], survey.indexes))
+    advice = [ADVICE[each] for each in sorted(set(map(state_of, effects)))]
+    purpose = "To see the history of {subject}, and how to resend it"
+    remedies = [Remedy("describe_effect", purpose, {"key": effect.record.key}) for effect in effects]
+    if name in survey.scripts:  # The alarm lasts until each failure is corrected, resent or dismissed.
+        purpose = "If {subject} shouldn't be tried again, dismiss it"
+        parked = cursor_actions.read_index(survey.store, name, survey.indexes).parked  # They have their own offers.
+        positions = (state.record.event_position for state in states[:limit])
+        events = ({"name": name, "position": position} for position in positions if position not in parked)
+        remedies += (Remedy("dismiss_event", purpose, event, "not needed") for event in events)
+    return Problem(
+        "permanent-failure",
+        f"Permanent failures ({'at least ' if is_cut else ''}{len(states):,}, not retried)",
+        needs_operator=name in survey.scripts,
+        count=len(states),
+        is_lower_bound=is_cut,
+        consumer=name or None,
+        error=effects[0].cause,
+        key=effects[0].record.key,
+        rows=tuple(read_each(survey.store, _row_of, effects)),
+        advice="\n".join([*omitted(len(states) - len(effects)), *advice]),
+        remedies=tuple(remedies),
+    )
 
 
 def _has_more_failures(survey: Survey, count: int) -> bool:
