@@ -1,4 +1,9 @@
-"""Tracks the payouts of a batch, and finishes it after the last one."""
+"""Tracks the payouts of a batch, and finishes it after the last one.
+
+Use a batch's name only once, because it's part of each payout's key. The batch
+waits for a payout that is uncertain or still being retried. If you dismiss that
+payout's event, run the `report` command for it yourself.
+"""
 
 from dataclasses import dataclass
 

@@ -24,6 +24,7 @@ def payouts(event: Committed) -> list[Intent | Execute]:
                 run=partial(bank.deliver, key),
                 reconcile=partial(bank.find, key),
                 permanent=AccountClosedError,
+                # Without this report, the batch would never finish.
                 on_permanent_failure=lambda _: [failed],
             )
             return [payout, report(batch, seller, "paid")]

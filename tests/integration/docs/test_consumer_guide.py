@@ -14,7 +14,7 @@ FEED = """
 import contextlib
 
 from fastapi import FastAPI, Header
-from payments import JOURNAL, receipts
+from payments import receipts
 from sse_starlette import EventSourceResponse
 
 import journal
@@ -22,7 +22,10 @@ from journal.errors import InvalidCursorError
 
 @contextlib.asynccontextmanager
 async def lifespan(api):
-    async with journal.open_async(JOURNAL) as j, j.consumer("receipts", intents=receipts, start="beginning"):
+    async with (
+        journal.open_async("disk1/bank.journal") as j,
+        j.consumer("receipts", intents=receipts, start="beginning"),
+    ):
         api.state.journal = j
         yield
 

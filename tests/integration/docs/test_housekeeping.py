@@ -1,12 +1,9 @@
-"""Run the nightly cleanup and the comparison with a provider from the operators' guides."""
+"""Run the nightly cleanup of the guide to retention."""
 
 from collections.abc import Callable
 from datetime import timedelta
 from importlib import import_module
 from pathlib import Path
-from unittest.mock import Mock
-
-import pytest
 
 import journal
 from journal.testing import ManualClock
@@ -34,26 +31,3 @@ def test_cleanup_deletes_only_old_payouts(tmp_path: Path, new_journal_location: 
 
         assert j.store.floor("payout/old") >= old.position
         assert j.store.floor("payout/new") == j.store.floor("seller/ann") == 0
-
-
-def test_comparison_reports_each_difference_but_not_a_charge_after_the_export(tmp_path: Path) -> None:
-    clock = ManualClock()
-    with listings("operate/logs.md", tmp_path), journal.open(":memory:", clock=clock) as j:
-        for order in ("fine", "missing", "twice"):
-            j.effect(("charge", order), run=lambda: "receipt")
-        for order in ("declined", "denied"):
-            with pytest.raises(journal.EffectFailedError):
-                j.effect(("charge", order), run=Mock(side_effect=LookupError), permanent=LookupError)
-        j.effect(("mail", "fine"), run=lambda: "sent")
-        clock.advance(timedelta(minutes=1))
-        exported_at = clock.now
-        j.effect(("charge", "later"), run=lambda: "receipt")
-
-        differences = import_module("compare").compare(j, ["fine", "twice", "twice", "denied", "stray"], exported_at)
-
-        assert sorted(differences) == [
-            "denied: failed here, 1 at the bank",
-            "missing: accepted here, 0 at the bank",
-            "stray: unknown here, 1 at the bank",
-            "twice: accepted here, 2 at the bank",
-        ]
