@@ -38,7 +38,7 @@ from journal._engine.effects.protocol import running_owner
 from journal._engine.effects.reading import read_events, read_late_events
 from journal._ops import checks
 from journal.errors import CorruptRecordError, EffectConflictError, EffectInFlightError, JournalUsageError, NotPerformed
-from journal.values import Accepted, Uncertain
+from journal.values import Accepted, EffectRecord, Uncertain
 
 _WAS_HANDLED: Final = (
     "the old logs show that it failed after the backup, and that on_permanent_failure has handled that. "
@@ -96,13 +96,7 @@ def _plan(
     record = record_of(state)
     if state is None or record is None:
         raise EffectConflictError(key, "it has no record to resolve. Check the key")
-    if is_handled(state.record):
-        raise EffectConflictError(key, IS_HANDLED, record)
-    if record.position != expected_position:
-        problem = f"it has changed (now at position {record.position}, expected {expected_position}). Read it again"
-        raise EffectConflictError(key, problem, record)
-    if record.phase == "accepted" and phase is not ACCEPTED:
-        raise EffectConflictError(key, _IS_ACCEPTED, record)
+    _check_resolvable(key, state.record, record, expected_position, phase)
     if outcome == "as-found":
         if not is_found(state.record):
             raise EffectConflictError(key, "it has no found result to accept. Give its outcome instead", record)
@@ -131,6 +125,19 @@ def _plan(
     if record.phase == "accepted":
         return Decision(partial(_if_correctable, key, state, decision))
     return decision
+
+
+def _check_resolvable(
+    key: Any, entry: StoredEffectEvent, record: EffectRecord, expected_position: int, phase: Phase
+) -> None:
+    """Raise `EffectConflictError` if an effect has changed since it was read, or can no longer move to `phase`."""
+    if is_handled(entry):
+        raise EffectConflictError(key, IS_HANDLED, record)
+    if record.position != expected_position:
+        problem = f"it has changed (now at position {record.position}, expected {expected_position}). Read it again"
+        raise EffectConflictError(key, problem, record)
+    if record.phase == "accepted" and phase is not ACCEPTED:
+        raise EffectConflictError(key, _IS_ACCEPTED, record)
 
 
 def _telling_consumer(

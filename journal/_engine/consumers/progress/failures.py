@@ -141,22 +141,7 @@ def _with_cause(ctx: Context, failure: ConsumerFailure, cause: Stop | Exception)
         return replace(failure, is_stuck=True, error=error_text(error, ctx.redact), reason="changed")
 
     if isinstance(cause, Stop) and cause.key is not None:
-        if error is not None and has_mark(error, DISMISSED):  # Only an operator can help.
-            return replace(failure, is_stuck=True, key=encode_key(cause.key), reason="dismissed")
-        if error is not None and has_mark(error, SHARED_KEY):  # No retry can help either.
-            return replace(failure, is_stuck=True, key=encode_key(cause.key), reason=KEY_OF_OTHER)
-        if error is not None and has_mark(error, WITHHELD_EFFECT):  # Its provider has nothing to do with it.
-            return replace(failure, is_stuck=True, key=encode_key(cause.key), reason=WITHHELD)
-        if error is not None and cause.reason == "orphaned":  # Nor here, and no record says why the effect is missing.
-            text = error_text(error, ctx.redact)
-            return replace(failure, is_stuck=True, key=encode_key(cause.key), reason=cause.reason, error=text)
-        if waits_for_restore(cause):  # A restore stops every provider, and says nothing about this one.
-            return replace(failure, key=encode_key(cause.key), reason="restored")
-        if error is not None and has_mark(error, REFUSED_CORRECTION):
-            failure = replace(failure, error=error_text(error, ctx.redact))
-        if _unresolved_reason(cause) in _FAILED_LOOKUPS:  # A failed lookup leaves the effect's record as it was.
-            failure = replace(failure, error=getattr(error, "error", None) or "it didn't answer in time")
-        return replace(failure, key=encode_key(cause.key), reason=_stored_reason(cause), provider=cause.provider)
+        return _with_effect(ctx, replace(failure, key=encode_key(cause.key)), cause, error)
 
     if error is None:
         return failure
@@ -166,6 +151,25 @@ def _with_cause(ctx: Context, failure: ConsumerFailure, cause: Stop | Exception)
     if is_refused_by_hold(cause):
         return replace(failure, reason="restored")
     return failure
+
+
+def _with_effect(ctx: Context, failure: ConsumerFailure, cause: Stop, error: BaseException | None) -> ConsumerFailure:
+    """Add the reason for a stop at an effect, and the effect's provider if that may be the cause."""
+    if error is not None and has_mark(error, DISMISSED):  # Only an operator can help.
+        return replace(failure, is_stuck=True, reason="dismissed")
+    if error is not None and has_mark(error, SHARED_KEY):  # No retry can help either.
+        return replace(failure, is_stuck=True, reason=KEY_OF_OTHER)
+    if error is not None and has_mark(error, WITHHELD_EFFECT):  # Its provider has nothing to do with it.
+        return replace(failure, is_stuck=True, reason=WITHHELD)
+    if error is not None and cause.reason == "orphaned":  # Nor here, and no record says why the effect is missing.
+        return replace(failure, is_stuck=True, reason=cause.reason, error=error_text(error, ctx.redact))
+    if waits_for_restore(cause):  # A restore stops every provider, and says nothing about this one.
+        return replace(failure, reason="restored")
+    if error is not None and has_mark(error, REFUSED_CORRECTION):
+        failure = replace(failure, error=error_text(error, ctx.redact))
+    if _unresolved_reason(cause) in _FAILED_LOOKUPS:  # A failed lookup leaves the effect's record as it was.
+        failure = replace(failure, error=getattr(error, "error", None) or "it didn't answer in time")
+    return replace(failure, reason=_stored_reason(cause), provider=cause.provider)
 
 
 def _stored_reason(stop: Stop) -> str:

@@ -63,13 +63,7 @@ def tell_consumer(
     if will_retry and not (is_in_delay or is_settled or renews_retry):
         return storage.Write()
 
-    # The consumer may have passed this event without having saved its cursor yet. If it saved after this commit, it
-    # would never act on the resolution. The new revision makes that save fail, so that it returns to the event.
-    woken = replace(row, revision=next_revision(row, resolution.at))
-    # End the stored backoff, so that a resolution during the next round doesn't wake the consumer again.
-    if is_in_delay:
-        woken = replace(woken, active_at=min(row.active_at, resolution.at))
-    rows = [(cursor_key(name), packing.encode(woken))]
+    rows = [(cursor_key(name), packing.encode(_woken(row, resolution.at, is_in_delay=is_in_delay)))]
     # A permanent failure has also kept the event's later effects from running.
     leaves_work = resolution.phase is records.FAILED or ledger.is_permanent(before)
     is_unread = last is None and not deferred.has_passed(reader, name, row, resolution.event_position)
@@ -88,6 +82,15 @@ def tell_consumer(
     number = cursor_actions.read_index(reader, name, indexes).count
     rows.append((cursor_actions.action_key(name, number), packing.encode(action)))
     return storage.Write(rows=rows, answer=action)
+
+
+def _woken(row: CursorRow, at: int, *, is_in_delay: bool) -> CursorRow:
+    """Return the cursor's row that makes its consumer notice a resolution."""
+    # The consumer may have passed the event without having saved its cursor yet. If it saved after this commit, it
+    # would never act on the resolution. The new revision makes that save fail, so that it returns to the event.
+    woken = replace(row, revision=next_revision(row, at))
+    # End the stored backoff, so that a resolution during the next round doesn't wake the consumer again.
+    return replace(woken, active_at=min(row.active_at, at)) if is_in_delay else woken
 
 
 def wake_held_events(ctx: Context) -> Steps[None]:

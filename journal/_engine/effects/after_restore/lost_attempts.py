@@ -92,20 +92,7 @@ def _review(call: EffectCall, state: ledger.State | None, now: int, reader: stor
     has_given_up = logged is not None and logged.gave_up is not None
     # `on_unresolved` doesn't count, because the logs don't show whether the lost attempt's caller passed it too.
     is_repeatable = call.declared_guarantee is IDEMPOTENT and not is_forgotten and not has_given_up
-    repeats_success = logged is not None and logged.outcome == "succeeded" and not is_forgotten
-    is_held = call.event is not None and holds.is_held(reader, call.event.stream, call.consumer)
-    # A held stream may repeat a success under its idempotency key, because that only fetches the result. A saga needs
-    # the result in order to write its lost events again, without which its stream would never be complete.
-    may_fetch_result = is_held and is_repeatable and (repeats_success or _has_lost_success(reader, state))
-    call.restore = RestoreFindings(
-        ruled_out=call.restore.ruled_out,
-        logged=logged,
-        # The next intent continues the lost attempt. Even a failure counts, because it may follow an unknown outcome.
-        lost_since=(logged.not_before or now) if logged is not None and is_repeatable else 0,
-        repeats_success=repeats_success,
-        is_held=is_held,
-        awaits_release=is_held and not may_fetch_result,
-    )
+    call.restore = _findings(reader, call, state, logged, now, is_repeatable=is_repeatable, is_forgotten=is_forgotten)
     if not call.restore.awaits_release:
         call.ctx.held_effects.pop(call.encoded_key, None)
     elif call.ctx.held_effects.get(call.encoded_key) == restore.version:  # Another lookup would show nothing new.
@@ -128,6 +115,33 @@ def _review(call: EffectCall, state: ledger.State | None, now: int, reader: stor
     if probe is None:
         return RestoreReview(restore.restore_id)
     return RestoreReview(restore.restore_id, suspicion=Suspicion(restore, probe, is_forgotten))
+
+
+def _findings(
+    reader: storage.Reader,
+    call: EffectCall,
+    state: ledger.State | None,
+    logged: LoggedEffectRow | None,
+    now: int,
+    *,
+    is_repeatable: bool,
+    is_forgotten: bool,
+) -> RestoreFindings:
+    """Return what the call's next attempt needs to know about the lost attempt, and about a hold on its stream."""
+    repeats_success = logged is not None and logged.outcome == "succeeded" and not is_forgotten
+    is_held = call.event is not None and holds.is_held(reader, call.event.stream, call.consumer)
+    # A held stream may repeat a success under its idempotency key, because that only fetches the result. A saga needs
+    # the result in order to write its lost events again, without which its stream would never be complete.
+    may_fetch_result = is_held and is_repeatable and (repeats_success or _has_lost_success(reader, state))
+    return RestoreFindings(
+        ruled_out=call.restore.ruled_out,
+        logged=logged,
+        # The next intent continues the lost attempt. Even a failure counts, because it may follow an unknown outcome.
+        lost_since=(logged.not_before or now) if logged is not None and is_repeatable else 0,
+        repeats_success=repeats_success,
+        is_held=is_held,
+        awaits_release=is_held and not may_fetch_result,
+    )
 
 
 def _without_withdrawal(logged: LoggedEffectRow) -> LoggedEffectRow:
