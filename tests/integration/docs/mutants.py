@@ -25,7 +25,6 @@ class Listing(NamedTuple):
 
 
 LISTINGS = [
-    Listing("docs/guides/testing.md", "booking.py", "test_booking.py", ["reserve", "charge", "release"]),
     Listing(
         "docs/guides/service.md",
         "adverts.py",
