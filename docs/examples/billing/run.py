@@ -1,6 +1,6 @@
 """Start the service and its providers.
 
-Run `python -m docs.examples.billing.run [PORT]`.
+Run `python -m billing.run [PORT]` in the directory that contains `billing`.
 """
 
 import os
@@ -44,7 +44,7 @@ if __name__ == "__main__":
             "level": "INFO",
         }
         uvicorn.run(
-            "docs.examples.billing.server:api",
+            "billing.server:api",
             port=port,
             workers=2,
             log_config=LOGGING_CONFIG,

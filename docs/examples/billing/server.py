@@ -12,10 +12,9 @@ from fastapi.responses import JSONResponse
 from pydantic import AwareDatetime, BaseModel, Field
 
 import journal
-from docs.examples import payments
 from journal import IdentityConflictError, Journal, Refused
 
-from . import charges, mails
+from . import charges, mails, payments
 from .audit import AuditDue, schedule_audit
 from .domain import (
     CustomerUpdated,

@@ -1,6 +1,7 @@
-"""Start the providers and the shop: `python -m docs.examples.shop.run [PORT]`.
+"""Start the providers and the shop: `python -m shop.run [PORT]`.
 
-Before the first start, run `journal init shop.journal`.
+Run this in the directory that contains `shop`. Before the first start, run
+`journal init shop.journal` there.
 uvicorn replaces a worker that you kill.
 """
 
@@ -32,7 +33,7 @@ if __name__ == "__main__":
             "level": "INFO",
         }
         uvicorn.run(
-            "docs.examples.shop.shop:api",
+            "shop.shop:api",
             port=int(sys.argv[1]) if sys.argv[1:] else 8000,
             workers=2,
             log_config=LOGGING_CONFIG,

@@ -13,7 +13,6 @@ from fastapi import FastAPI
 from pydantic import BaseModel
 
 import journal
-from docs.examples import payments
 from journal import (
     Committed,
     Execute,
@@ -24,6 +23,8 @@ from journal import (
     current_attempt,
 )
 from journal.contrib import smtp
+
+from . import payments
 
 payments.configure_stripe()
 

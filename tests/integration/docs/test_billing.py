@@ -6,6 +6,7 @@ import itertools
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 import time
@@ -24,8 +25,7 @@ import stripe
 from starlette.testclient import TestClient
 
 import journal
-from docs.examples import payments
-from docs.examples.billing import audit, charges, domain, mails, server
+from docs.examples.billing import audit, charges, domain, mails, payments, server
 from docs.examples.billing.providers import WEBHOOK_SECRET, Fault, Providers
 from journal import Journal
 from journal.testing import ManualClock, pass_time
@@ -445,9 +445,10 @@ def test_renewals_and_dunning_survive_kills(new_journal_location: Callable[[], s
 
 
 def test_one_command_starts_the_service(tmp_path: Path) -> None:
+    shutil.copytree(ROOT / "docs/examples/billing", tmp_path / "billing")
     environment = os.environ | {"PYTHONPATH": str(ROOT)}
     port = free_port()
-    command = [sys.executable, "-m", "docs.examples.billing.run", str(port)]
+    command = [sys.executable, "-m", "billing.run", str(port)]
     with subprocess.Popen(
         command, cwd=tmp_path, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
     ) as process:

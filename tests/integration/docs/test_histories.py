@@ -18,8 +18,7 @@ import httpx
 import pytest
 import stripe
 
-from docs.examples import payments
-from docs.examples.billing import charges, domain as billing, mails
+from docs.examples.billing import charges, domain as billing, mails, payments
 from journal import AsyncJournal, Journal, Key
 from journal.testing import AsyncWork, Work, explore
 from tests.integration.docs.fake_providers import FakeSmtp, FakeStripe, Recorder
@@ -62,7 +61,7 @@ def shop(monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
 def test_shop_charges_once_and_sends_the_mails_that_match(shop: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     def scenario(j: Journal, work: Work) -> None:
         shop.stripe = bank = FakeStripe()
-        monkeypatch.setattr(payments, "stripe", bank)
+        monkeypatch.setattr(shop.payments, "stripe", bank)
         shop.smtp = mailer = FakeSmtp()
         order = shop.Order(id="7", customer="cus_ann", email="ann@example.org", cents=1200)
         j.append("order-7", order, op_id="placed")

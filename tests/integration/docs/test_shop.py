@@ -4,6 +4,7 @@ import contextlib
 import os
 import random
 import re
+import shutil
 import subprocess
 import sys
 from datetime import timedelta
@@ -47,7 +48,8 @@ def test_200_orders_survive_40_kills(tmp_path: Path) -> None:
 
 def test_one_command_starts_the_shop(tmp_path: Path) -> None:
     journal.open(tmp_path / "shop.journal", create=True).close()
-    command = [sys.executable, "-m", "docs.examples.shop.run", "0"]
+    shutil.copytree(ROOT / "docs/examples/shop", tmp_path / "shop")
+    command = [sys.executable, "-m", "shop.run", "0"]
     environment = os.environ | {"PYTHONPATH": str(ROOT)}
     with subprocess.Popen(
         command, cwd=tmp_path, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True

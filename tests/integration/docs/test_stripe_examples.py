@@ -16,8 +16,7 @@ import stripe
 from aiohttp import web
 
 import journal
-from docs.examples import payments
-from docs.examples.billing import audit, charges, domain as billing
+from docs.examples.billing import audit, charges, domain as billing, payments
 from docs.examples.billing.providers import Providers
 from journal import Accepted, Journal
 from journal.testing import ManualClock, pass_time

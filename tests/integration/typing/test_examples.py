@@ -36,7 +36,6 @@ def examples(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     assert sorted(file.name for file in tmp_path.glob("*.py")) == ["payouts.py", "saga.py", "shop.py", "web.py"]
     Path("payouts.py").rename("readme_payouts.py")  # An example has the same name.
     shutil.copytree(ROOT / "docs/examples/tickets", tmp_path, dirs_exist_ok=True)
-    shutil.copy(ROOT / "docs/examples/payments.py", tmp_path / "example_payments.py")
     for name in ("badges.py", "cron/newsletter.py", "cron/payouts.py", "cron/sheet.py"):
         shutil.copy(ROOT / "docs/examples" / name, tmp_path)
     for name in SERVICES:

@@ -1,4 +1,4 @@
-"""The Stripe code that the shop and the billing service share.
+"""Refunds, rechecks and the settings of Stripe's SDK.
 
 Stripe can complete a charge long after it has answered with a 500. By then the
 effect may have given up, or its idempotency key may have expired, in which case

@@ -1,0 +1,1 @@
+"""A small shop that charges cards and sends mail."""
