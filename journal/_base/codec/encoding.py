@@ -172,18 +172,22 @@ class Encoder(msgspec.Struct, frozen=True):
         if is_map and len(value) == len(dumped):
             return dict(zip(dumped, map(self._amend, value.values(), dumped.values()), strict=True))
 
-        if type(dumped) is dict:  # It may be a model.
-            values = codec_types.field_values(value)
-            assigned = getattr(value, "model_fields_set", values)
-            for field in codec_types.model_fields(value.__class__) or ():
-                key = field.json_name if self.by_alias else field.name
-                # An optional field stays unset, because SDKs and partial updates rely on `exclude_unset`.
-                is_unset = values[field.name] is field.omitted and field.name not in assigned
-                if is_unset:
-                    dumped.pop(key, None)
-                elif key in dumped:
-                    dumped[key] = self._amend(values[field.name], dumped[key])
+        if type(dumped) is dict:
+            self._amend_fields(value, dumped)
         return dumped
+
+    def _amend_fields(self, value: Any, dumped: dict[str, Any]) -> None:
+        """Correct the output for each field of a value, if it is a model."""
+        values = codec_types.field_values(value)
+        assigned = getattr(value, "model_fields_set", values)
+        for field in codec_types.model_fields(value.__class__) or ():
+            key = field.json_name if self.by_alias else field.name
+            # An optional field stays unset, because SDKs and partial updates rely on `exclude_unset`.
+            is_unset = values[field.name] is field.omitted and field.name not in assigned
+            if is_unset:
+                dumped.pop(key, None)
+            elif key in dumped:
+                dumped[key] = self._amend(values[field.name], dumped[key])
 
 
 def encode_with_paths(hook: EncodeHook | None, value: Any) -> Any:
