@@ -51,7 +51,7 @@ _PASS_LOGGED: Final = Remedy(
 _RELEASE_COMPLETE: Final = Remedy(
     "release", "To release each stream whose lost requests are all back", {}, "resubmitted"
 )
-_ACKNOWLEDGE: Final = Remedy("acknowledge_lost", "Then acknowledge them all", {}, CHECKED)
+_ACKNOWLEDGE: Final = Remedy("acknowledge_lost", "To acknowledge them all", {}, CHECKED)
 
 
 def collect(survey: Survey) -> Iterator[Problem]:
@@ -191,7 +191,8 @@ def _describe_missing(survey: Survey) -> Problem:
     else:
         advice = (
             "The old logs show that these effects may have happened. Repeat their requests if you can, and check "
-            "again. If an effect is still missing, undo it at the provider or decide to keep it. "
+            "again. If an effect is still missing, acknowledge it, and only then undo it at the provider or keep it. "
+            "In the other order, a retry could find the effect that you have just undone, and count it as done. "
             "To acknowledge only one, pass its key to `journal effects acknowledge`."
         )
         remedies = (_ACKNOWLEDGE,)
