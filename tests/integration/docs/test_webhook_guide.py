@@ -205,6 +205,23 @@ import sender
         assert outcome(j, event) == ("accepted", 1)
 
 
+def test_signature_is_valid_although_standardwebhooks_only_signs_text(endpoints: Endpoints) -> None:
+    """Version 1.1.0 puts the body into an f-string, which signs the `repr` of bytes."""
+    program = """
+from standardwebhooks import Webhook
+
+sign = Webhook.sign
+Webhook.sign = lambda webhook, key, now, body: sign(webhook, key, now, f"{body}")
+import sender
+"""
+
+    with python("-c", program) as sender, journal.open(JOURNAL) as j:
+        wait_for_delivery(j, append(j, "ann", "crème"))
+        stop(sender)
+
+    assert endpoints.accepted == [("ann", "order-2"), ("ann", "crème")]
+
+
 def test_endpoint_that_is_gone_gets_nothing_more_until_it_is_enabled(endpoints: Endpoints) -> None:
     endpoints.statuses["bob"] = HTTPStatus.GONE
 
