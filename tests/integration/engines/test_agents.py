@@ -1,6 +1,7 @@
 """Run the guide to agents' tools with scripted models, in a plain loop and in the real frameworks."""
 
 import asyncio
+import contextlib
 import json
 import signal
 import subprocess
@@ -278,8 +279,8 @@ def claude(answer: Callable[[dict[str, Any]], httpx2.Response]) -> anthropic.Ant
     return anthropic.Anthropic(api_key="test", base_url="http://model", http_client=httpx2.Client(transport=transport))
 
 
-def reject_prompt(status: int) -> None:
-    error = {"type": "error", "error": {"type": "invalid_request_error", "message": "prompt is too long"}}
+def reject_prompt(status: int, message: str) -> None:
+    error = {"type": "error", "error": {"type": "invalid_request_error", "message": message}}
     with claude(lambda _: httpx2.Response(status, json=error)) as client:
         client.messages.create(model="test", max_tokens=1, messages=[])
 
@@ -287,7 +288,7 @@ def reject_prompt(status: int) -> None:
 @each_agent
 @pytest.mark.parametrize("status", [400, 413])
 @pytest.mark.parametrize("length, refunds", [(200, 0), (90, 1)], ids=["at once", "after a refund"])
-def test_rejected_prompt_ends_its_turn_and_keeps_its_refunds(
+def test_newer_message_ends_a_rejected_turn_and_keeps_its_refunds(
     j: journal.Journal, new_chat: NewChat, status: int, length: int, refunds: int
 ) -> None:
     prompts: list[list[str]] = []
@@ -297,17 +298,76 @@ def test_rejected_prompt_ends_its_turn_and_keeps_its_refunds(
         if len(prompts) == 1:
             raise TimeoutError  # A rejection must be final even after an unknown outcome.
         if len("".join(texts)) > 100:
-            reject_prompt(status)
+            reject_prompt(status, "prompt is too long")
         return insist(texts)
 
     chat = new_chat(j, policy)
     text = "Refund order 7.".ljust(length, "!")
     with pytest.raises(TimeoutError):
         chat("message-1", text)
+    with pytest.raises(anthropic.APIStatusError, match="too long"):
+        chat("message-1", text)
 
-    assert chat("message-1", text) == "I can't process that."
     assert chat("message-2", "Thanks.") == "Thanks."
     assert prompts[-1].count("500 cents refunded.") == count_refunds() == refunds
+
+
+@each_agent
+def test_turn_that_is_rejected_for_lack_of_credit_is_answered_after_a_top_up(
+    j: journal.Journal, new_chat: NewChat
+) -> None:
+    has_credit = True
+
+    def policy(texts: list[str]) -> int | None:
+        if not has_credit:
+            reject_prompt(400, "Your credit balance is too low")
+        return insist(texts)
+
+    chat = new_chat(j, policy)
+    chat("message-1", "Hello.")
+    has_credit = False
+    with pytest.raises(anthropic.BadRequestError):
+        chat("message-2", "Refund order 7.")
+    with contextlib.suppress(anthropic.BadRequestError):
+        chat("message-1", "Hello.")  # A late retry isn't a newer message.
+    has_credit = True
+
+    assert chat("message-2", "Refund order 7.") == "500 cents refunded."
+    assert count_refunds() == 1
+
+
+@pytest.mark.parametrize("agent", ["plain", "langgraph"])
+@pytest.mark.parametrize("empty", [[], [{"type": "text", "text": "\n"}]], ids=["no content", "whitespace"])
+def test_conversation_continues_after_an_empty_reply(j: journal.Journal, agent: str, empty: list[Any]) -> None:
+    def answer(body: dict[str, Any]) -> httpx2.Response:
+        texts = [message["content"] for message in body["messages"]]
+        if not all(text.strip() for text in texts):
+            error = {"type": "invalid_request_error", "message": "all messages must have non-empty content"}
+            return httpx2.Response(400, json={"type": "error", "error": error})
+        content = empty if texts == ["Hello."] else [{"type": "text", "text": " ".join(texts)}]
+        return httpx2.Response(200, json={"id": "m", "type": "message", "role": "assistant", "content": content})
+
+    def ask(messages: list[tuple[str, str]]) -> str:
+        prompt: Any = [{"role": role, "content": text} for role, text in messages]
+        with claude(answer) as client:
+            reply: Any = client.messages.create(model="test", max_tokens=100, messages=prompt)
+        return "".join(block.text for block in reply.content)
+
+    def plain_model(messages: list[dict[str, Any]]) -> dict[str, str]:
+        return {"text": ask([(each["role"], each["text"]) for each in messages])}
+
+    def invoke(messages: list[Any]) -> AIMessage:
+        return AIMessage(ask([("assistant" if each.type == "ai" else "user", each.content) for each in messages]))
+
+    if agent == "plain":
+        chat = partial(import_module("agent").chat, j, plain_model, "chat-1")
+    else:
+        model, guide = Mock(), import_module("with_langgraph")
+        model.bind_tools().invoke = invoke
+        chat = partial(guide.chat, guide.build_graph(j, model, InMemorySaver()), "chat-1")
+
+    assert not chat("message-1", "Hello.").strip()
+    assert chat("message-2", "Are you there?") == "Hello. Are you there?"
 
 
 def refund_tool(j: journal.Journal) -> Callable[[int, int], str]:
