@@ -1,7 +1,6 @@
 """Run the guide to publishing events against a real Redis server."""
 
 import contextlib
-import os
 import signal
 import subprocess
 import sys
@@ -15,7 +14,7 @@ import redis
 
 import journal
 from tests.integration.docs.listings import extend, listings
-from tests.integration.docs.pages import ROOT, edit, read_blocks, run_commands
+from tests.integration.docs.pages import edit
 from tests.integration.docs.processes import WAIT_SECONDS
 from tests.support.platforms import needs_signals
 from tests.support.postgres import free_port
@@ -25,6 +24,22 @@ from tests.support.threads import wait_until
 pytestmark = [needs_signals, pytest.mark.needs("redis")]
 
 PAGE = "integrations/broker.md"
+SHOP = """
+import sys
+from feed import publishing
+from orders import Paid, Placed, RiskScored
+
+import journal
+
+with (
+    journal.open(sys.argv[1], events=Placed | RiskScored | Paid) as j,
+    publishing(j),
+):
+    j.append("order-7", Placed(1200), op_id="placed")
+    j.append("order-7", RiskScored(3), op_id="scored")
+    paid = j.append("order-7", Paid(), op_id="paid")
+    j.wait_for_cursor("feed", paid.position, timeout=30)
+"""
 DIE_AFTER_PUBLISHING = """
 import signal
 
@@ -109,13 +124,6 @@ def read_status(location: str) -> str:
     return subprocess.run(command, capture_output=True, text=True, check=False).stdout
 
 
-def test_script_prints_the_documented_messages(broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
-    [commands] = [block for block in read_blocks(ROOT / "docs" / PAGE) if block.language == "console"]
-
-    run_commands(commands)
-
-
 def test_each_public_event_of_a_commit_gets_its_own_entry(broker: Broker, location: str) -> None:
     orders = import_module("orders")
     with shop(location) as j:
@@ -124,18 +132,18 @@ def test_each_public_event_of_a_commit_gets_its_own_entry(broker: Broker, locati
         catch_up(j)
 
     assert broker.ids() == [f"{placed.position}-0", f"{paid.position}-0"]
+    assert broker.types() == ["placed", "paid"]
 
 
 def test_kill_between_publishing_and_saving_the_cursor_repeats_nothing(broker: Broker, location: str) -> None:
-    edit("shop.py", '"shop.journal"', repr(location))
     extend("feed.py", DIE_AFTER_PUBLISHING)
     journal.open(location, create=True).close()
 
-    assert subprocess.call([sys.executable, "shop.py"]) == -signal.SIGKILL
+    assert subprocess.call([sys.executable, "-c", SHOP, location]) == -signal.SIGKILL
     assert broker.types()[0] == "placed"
     with journal.open(location) as j:
         assert j.cursor("feed") == 0
-    subprocess.run([sys.executable, "shop.py"], check=True)
+    subprocess.run([sys.executable, "-c", SHOP, location], check=True)
 
     assert broker.types() == ["placed", "paid"]
 

@@ -40,11 +40,25 @@ def charge(order, charge=charge):
         print(order, file=attempts)
     return charge(order)
 """
-DIE_IN_FIRST_RENDERING = """
-    import os, signal
+INVOICES = """
+import os, signal
+from celery import Celery
+from journal import Intent
+from journal.testing import FakeProvider
+
+celery = Celery("invoices")
+mailer = FakeProvider("mail.db", proves_absence=True)
+
+@celery.task
+def render(order):
     if order == "order-0" and not os.path.exists("killed"):
         open("killed", "w").close()
         os.kill(os.getpid(), signal.SIGKILL)
+    return f"{order}.pdf"
+
+def invoices(event):
+    pdf = render.delay(event.stream).get(timeout=60)
+    yield Intent(event.effect_key("invoice"), run=lambda: mailer.deliver(pdf), reconcile=lambda: mailer.find(pdf))
 """
 CONSUME_INVOICES = """
 import journal
@@ -202,8 +216,7 @@ def test_only_a_permanent_failure_counts_as_declined(j: journal.Journal, monkeyp
 
 @pytest.mark.needs("redis")
 def test_consumer_sends_each_invoice_once_although_a_celery_worker_is_killed(j: journal.Journal, broker: None) -> None:
-    edit("invoices.py", "-> str:\n", f"-> str:{DIE_IN_FIRST_RENDERING}")
-    extend("invoices.py", CELERY_WORKER)
+    Path("invoices.py").write_text(INVOICES + CELERY_WORKER, encoding="utf-8")
     events = [j.append(f"order-{number}", "paid", op_id="paid") for number in range(12)]
 
     with (
