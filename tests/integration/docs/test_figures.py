@@ -104,11 +104,12 @@ def test_throughput_in_the_readme_matches() -> None:
 
 
 def test_sagas_and_rows_in_the_readme_match() -> None:
-    in_caller, _, burst, _ = select(saved("throughput/sagas", "Sagas per second"), 4)
-    on_postgres = select(saved("throughput/sagas", "The same sagas on PostgreSQL"), 4)
+    rows = saved("throughput/rows", "Rows per second")[0][3]
+    sagas = (
+        saved("throughput/sagas", caption)[0][4] for caption in ("Sagas per second", "The same sagas on PostgreSQL")
+    )
 
-    assert quotes("README.md", *in_caller, *burst, *on_postgres[0], *on_postgres[1])
-    assert quotes("README.md", saved("throughput/rows", "Rows per second")[0][3])
+    assert quotes("README.md", rows, *sagas)
 
 
 def test_comparisons_with_a_baseline_match() -> None:
