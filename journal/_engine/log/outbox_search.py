@@ -25,7 +25,7 @@ _BACKLOG_MIN: Final = 64
 """A shorter outbox is simply read again, which takes one round trip instead of two."""
 
 
-class _Backlog(msgspec.Struct, frozen=True):
+class _SeenEntries(msgspec.Struct, frozen=True):
     """The entries that a handle has seen. A thread replaces it as a whole, so that a reader needs no lock.
 
     Attributes:
@@ -41,7 +41,7 @@ class _Backlog(msgspec.Struct, frozen=True):
     ids: dict[int, tuple[int, ...]] = {}
     gaps: tuple[range, ...] = (_ALL_IDS,)
 
-    def extended(self, newest: storage.StoredRow[None], stream_hashes: dict[int, int]) -> _Backlog:
+    def extended(self, newest: storage.StoredRow[None], stream_hashes: dict[int, int]) -> _SeenEntries:
         """Add entries, given the hash of each ID's stream."""
         added = sorted(stream_hashes)
         ids: dict[int, list[int]] = {}
@@ -49,7 +49,7 @@ class _Backlog(msgspec.Struct, frozen=True):
             ids.setdefault(stream_hashes[entry_id], []).append(entry_id)
         merged = self.ids | {stream: (*self.ids.get(stream, ()), *ids[stream]) for stream in ids}
         gaps = tuple(part for gap in self.gaps for part in _split(gap, added))
-        return _Backlog(newest, self.room - len(added), merged, gaps)
+        return _SeenEntries(newest, self.room - len(added), merged, gaps)
 
     def candidates(self, streams: Collection[str]) -> list[range]:
         """Return the IDs that may belong to some streams."""
@@ -77,13 +77,13 @@ def read_streams(ctx: Context, streams: Collection[str], reader: storage.Reader)
     return read_waiting(reader, streams)
 
 
-def _remember(newest: storage.StoredRow[None], rows: Iterable[storage.StoredRow[None]]) -> _Backlog:
+def _remember(newest: storage.StoredRow[None], rows: Iterable[storage.StoredRow[None]]) -> _SeenEntries:
     hashes = _stream_hashes(row for row in storage.checked(rows) if _id_of(row.key) <= _id_of(newest.key))
-    return _Backlog(newest, room=2 * len(hashes)).extended(newest, hashes)
+    return _SeenEntries(newest, room=2 * len(hashes)).extended(newest, hashes)
 
 
 def _read_candidates(
-    ctx: Context, backlog: _Backlog, streams: Collection[str], reader: storage.Reader
+    ctx: Context, backlog: _SeenEntries, streams: Collection[str], reader: storage.Reader
 ) -> Entries | None:
     """Read the entries that aren't known to belong to other streams. Return `None` if the backlog is out of date."""
     candidates = backlog.candidates(streams)
