@@ -80,7 +80,8 @@ def without_repeats(problems: list[Problem]) -> list[Problem]:
 
 def _with_group(problem: Problem, group: Problem) -> Problem:
     if problem.count == group.count == 1:
-        return replace(problem, group=group.group)
+        warning = _RESENT_ADVICE if _RESENT_ADVICE in group.advice else None
+        return replace(problem, group=group.group, advice=join_paragraphs(problem.advice, warning))
     remedies = (*group.remedies, *(each for each in problem.remedies if each.action != "resolve"))
     if problem.count < group.count:  # Someone who only wants to unblock the consumer needn't check the other effects.
         remedies = (*problem.remedies, *group.remedies)
