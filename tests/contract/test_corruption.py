@@ -14,8 +14,10 @@ import pytest
 
 import journal
 from journal import Accepted, EffectUnresolvedError, Intent, Journal, JournalError
+from journal._backends.lmdb.format import BODY, decode_value, encode_body, log_key
 from journal.errors import CorruptRecordError, UnsupportedFormatError
 from tests.support.journals import accept, data_file, leave_open
+from tests.support.lmdb_files import read_rows, write_rows
 from tests.support.peer import Peer
 from tests.support.platforms import changes_open_files
 from tests.support.stubs import Boom, Stub, unused
@@ -330,6 +332,17 @@ def test_corrupt_operation_blocks_its_own_stream_only(corrupt_journal: Journal) 
     assert [c.data for c in corrupt_journal.read("fine")] == ["third"]
     assert corrupt_journal.append("fine", "fourth", op_id="2").position == corrupt_journal.head()
     assert [c.data for c in corrupt_journal.read("fine")] == ["third", "fourth"]
+
+
+def test_verify_uses_nothing_from_a_corrupt_intent_that_still_decodes(open_journal: Open, path: Path) -> None:
+    with open_journal() as j:
+        j.append("s", 1, op_id="1")
+        j.recover(0, intents=lambda _: [Intent("mail", lambda: None, idempotent="forever")])
+    value = read_rows(path)[log_key(2)]
+    damaged = msgspec.structs.replace(decode_value(value), event_position=-1)
+    write_rows(path, {log_key(2): value.replace(value[BODY], encode_body(2, damaged))})
+
+    assert [(finding.table, finding.position) for finding in open_journal().store.verify()] == [("log", 2)]
 
 
 def test_corrupt_effect_stops_recovery(corrupt_journal: Journal) -> None:
