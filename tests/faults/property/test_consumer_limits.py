@@ -11,7 +11,7 @@ import sys
 import threading
 import time
 from collections import Counter, defaultdict
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial, wraps
 
 import pytest
@@ -60,8 +60,9 @@ class Providers:
         self._lock = threading.Lock()
 
     def intents(self, event):
-        for step, name in enumerate(event.data["providers"]):
-            with self._counting(("calls", UNNAMED)):  # Like an unnamed call, this code needs a common slot.
+        for step, (previous, name) in enumerate(itertools.pairwise([UNNAMED, *event.data["providers"]])):
+            # This code runs in a common slot, except that it goes on in a slow call's extra thread if none is free.
+            with self._counting(("calls", UNNAMED)) if previous is UNNAMED else nullcontext():
                 call = partial(self._call, event.stream, (event.position, step), name)
             yield Intent(event.effect_key(str(step)), call, idempotent=86_400, provider=name)
 
