@@ -221,6 +221,7 @@ AWKWARD: dict[str, Callable[[bytes], bytes]] = {
 NAMES = ["old.log.2.gz", "OLD.GZ", "old.log", "old.log.1", "old", "old.json", "old.zip"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shape", AWKWARD)
 def test_restore_protects_the_effect_or_refuses_the_file_whatever_its_name(log: bytes, shape: str) -> None:
     content = AWKWARD[shape](log)

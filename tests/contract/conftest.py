@@ -127,9 +127,9 @@ class SyncFacade:
 FACADES: dict[str, Callable[[], Facade]] = {"sync": SyncFacade, "async": AsyncFacade}
 
 
-@pytest.fixture(params=["sync", pytest.param("async", marks=pytest.mark.slow)])
-def facade(request: pytest.FixtureRequest) -> Iterator[Facade]:
-    instance = FACADES[request.param]()
+@pytest.fixture
+def facade(facade_name: str) -> Iterator[Facade]:
+    instance = FACADES[facade_name]()
     yield instance
     instance.close()
 
@@ -142,12 +142,16 @@ def clock() -> Clock:
 # Without a fixed order, the parts of an ID would depend on when pytest loads this file, and so on the command line.
 @pytest.hookimpl(tryfirst=True)
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """Add a slow PostgreSQL variant to each test that is not marked `lmdb`."""
-    if is_default_run(metafunc.config) and not metafunc.config.option.markexpr:
-        return  # Collecting the variants only to deselect them would take seconds.
-    if "path" in metafunc.fixturenames and not metafunc.definition.get_closest_marker("lmdb"):
+    """Add slow variants: on PostgreSQL unless a test is marked `lmdb`, and async unless it chooses `facade_name`."""
+    # Collecting the variants only to deselect them would take seconds.
+    has_variants = not is_default_run(metafunc.config) or metafunc.config.option.markexpr
+    if has_variants and "path" in metafunc.fixturenames and not metafunc.definition.get_closest_marker("lmdb"):
         postgres = pytest.param("postgres", marks=[pytest.mark.postgres, pytest.mark.slow])
         metafunc.parametrize("path", [pytest.param("lmdb", id=pytest.HIDDEN_PARAM), postgres], indirect=True)
+    has_chosen = any(mark.args[0] == "facade_name" for mark in metafunc.definition.iter_markers("parametrize"))
+    if "facade_name" in metafunc.fixturenames and not has_chosen:
+        others = [pytest.param("async", marks=pytest.mark.slow)] if has_variants else []
+        metafunc.parametrize("facade_name", ["sync", *others])
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
@@ -157,7 +161,7 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 def is_async_variant(item: pytest.Item) -> bool:
     parameters = item.callspec.params if hasattr(item, "callspec") else {}
-    return parameters.get("facade") == "async"
+    return "async" in (parameters.get("facade_name"), parameters.get("facade"))
 
 
 def repeats_other_variants(item: pytest.Item) -> bool:

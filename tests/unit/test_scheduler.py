@@ -708,7 +708,7 @@ class AnyHistory(RuleBasedStateMachine):
         pytest.fail("an event never started")
 
 
-TestAnyHistory = AnyHistory.TestCase
+TestAnyHistory = pytest.mark.slow(AnyHistory.TestCase)
 TestAnyHistory.settings = settings(
     stateful_step_count=30,
     max_examples=settings().max_examples // 2,

@@ -8,6 +8,7 @@ from functools import partial
 from random import Random
 from typing import Any, NamedTuple, TypeVar
 
+import pytest
 from hypothesis import given, settings, strategies as st
 
 from recovery import Execute, Intent, Settled
@@ -245,6 +246,7 @@ def handle(compensation: Intent, _error: object) -> list[Intent]:
     return [compensation]
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(scripts=st.lists(SCRIPTS, max_size=10), seed=st.integers(0, 1000))
 def test_both_walks_give_the_same_cursor_stop_and_effects_for_one_stream(scripts: list[Script], seed: int) -> None:

@@ -194,6 +194,7 @@ def test_inserted_step_does_not_hide_a_rename(lists):
     assert "new to this event: 'check', 'charge/2'. " in str(lists.stop)
 
 
+@pytest.mark.slow
 def test_rename_stops_among_many_finished_events(j):
     def release(name):
         return lambda event: [Intent((name, event.op_id), str)] if event.data else []

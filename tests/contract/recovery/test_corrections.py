@@ -175,6 +175,7 @@ def test_correction_can_use_the_key_of_the_first_event(payouts):
     assert (payouts.sent, payouts.mailed) == (["closed", "good"], ["row-1"])
 
 
+@pytest.mark.slow
 def test_no_history_that_explore_finds_pays_twice():
     def scenario(j, work):
         payouts = Payouts(j, work.clock)

@@ -124,7 +124,7 @@ def test_retry_does_not_wait_for_another_streams_hanging_call(payroll: Payroll) 
         hanging.open()
 
 
-@pytest.mark.parametrize("facade", ["sync"], indirect=True)  # On an event loop, a worker is a task.
+@pytest.mark.parametrize("facade_name", ["sync"])  # On an event loop, a worker is a task.
 def test_event_for_which_no_thread_can_start_is_retried(payroll: Payroll, monkeypatch: pytest.MonkeyPatch) -> None:
     pool = payroll.j._handle.pool
     start, has_room = pool.start, threading.Event()

@@ -68,6 +68,7 @@ def test_retry_after_of_one_provider_does_not_pause_another(airline: Airline) ->
         serve_healthy_passengers(airline)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("steps", [["charges"], ["customers", "charges"]], ids=["total", "partial"])
 def test_outage_logs_one_line_when_the_circuit_opens_and_one_when_it_closes(
     airline: Airline, log: RecordingLogger, steps: list[str]

@@ -163,7 +163,7 @@ def test_progress_is_saved_and_logged_while_an_event_runs(bank: Bank, state: str
     assert sum(line.values["ran"] for line in bank.log.named("recovery_settled")) == len(bank.sent)
 
 
-@pytest.mark.parametrize("facade", ["sync"], indirect=True)  # The worker must be held in a thread of its own.
+@pytest.mark.parametrize("facade_name", ["sync"])  # The worker must be held in a thread of its own.
 def test_save_that_is_found_before_its_worker_has_ended_is_logged_once(bank: Bank, races: Races) -> None:
     bank.save_every(0.002)
     first = bank.hold("ann charge")
@@ -357,7 +357,7 @@ def test_event_that_a_stop_keeps_waiting_lets_a_later_running_one_finish(bank: B
 
 
 @pytest.mark.lmdb
-@pytest.mark.parametrize("facade", ["sync"], indirect=True)  # On an event loop, no worker can end at that moment.
+@pytest.mark.parametrize("facade_name", ["sync"])  # On an event loop, no worker can end at that moment.
 def test_event_that_ends_just_before_the_sleep_is_noticed(
     bank: Bank, races: Races, monkeypatch: pytest.MonkeyPatch
 ) -> None:

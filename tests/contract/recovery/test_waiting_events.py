@@ -351,7 +351,7 @@ def test_verify_finds_a_malformed_row(payroll: Payroll, key: bytes, value: bytes
     assert len(list(payroll.j.store.verify())) == 1
 
 
-@pytest.mark.parametrize("facade", ["sync"], indirect=True)
+@pytest.mark.parametrize("facade_name", ["sync"])
 @pytest.mark.parametrize("step", ["read_positions", "settled_through"])
 def test_recover_starts_again_if_the_rows_are_deleted_while_it_reads_them(
     payroll: Payroll, races: Races, step: str

@@ -231,6 +231,7 @@ def test_wait_does_not_reset_the_attempts_of_a_failing_effect(cloud: Cloud, conc
         wait_until(lambda: "consumer_stuck" in cloud.alarms())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("attempts", [1, 2], ids=["open", "uncertain"])
 def test_wait_does_not_lift_the_in_doubt_limit(cloud: Cloud, attempts: int) -> None:
     def steps(event: Committed) -> Iterator[Intent]:

@@ -833,6 +833,7 @@ def test_recover_still_raises_if_intents_finds_a_journal_busy_for_another_reason
 # A hold affects only its own stream
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_held_by_command", [False, True])
 def test_many_held_streams_do_not_starve_the_others(service: Service, is_held_by_command: bool) -> None:
     def intents(event: Committed) -> list[Intent | Execute]:
