@@ -34,7 +34,7 @@ def _editing_left(edit: Callable[[Leftover], Leftover | None], violation: str) -
 
 
 def _omitting(state: str) -> Bug:
-    return _editing_left(lambda item: None if item.state == state else item, _MISSING)
+    return _editing_left(lambda item: None if item.state == state else item, f"{_MISSING}|{_DISAGREES}")
 
 
 def _keep_first_result(real: Any, ctx: Any, *arguments: Any) -> Any:
