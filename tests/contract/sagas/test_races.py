@@ -22,6 +22,7 @@ DONE_BEFORE = {
     "book": ["reserve", "charge", "uncharge", "unreserve"],
 }
 before_each_step = pytest.mark.parametrize("step", STEPS)
+only_sync = pytest.mark.parametrize("facade_name", ["sync"])  # The interference is a blocking call inside `intents`.
 
 
 def interfere_before(step, shop, saga, j, action):
@@ -50,6 +51,7 @@ def orders(shop):
     return shop.release(*STEPS)
 
 
+@only_sync
 @before_each_step
 def test_step_does_not_start_after_a_cancellation(shop, orders, step):
     interfere_before(step, shop, orders.saga, orders.j, lambda: orders.cancel("1"))
@@ -59,6 +61,7 @@ def test_step_does_not_start_after_a_cancellation(shop, orders, step):
     assert orders.where == ("undone", None)
 
 
+@only_sync
 @before_each_step
 def test_step_does_not_start_after_a_cancelling_timer_is_due(shop, orders, clock, step):
     def set_timer():
@@ -71,6 +74,7 @@ def test_step_does_not_start_after_a_cancelling_timer_is_due(shop, orders, clock
     assert shop.done == DONE_BEFORE[step]
 
 
+@only_sync
 @before_each_step
 def test_timer_that_is_not_due_changes_nothing(shop, orders, step):
     def set_timer():
@@ -82,6 +86,7 @@ def test_timer_that_is_not_due_changes_nothing(shop, orders, step):
     assert shop.seen["book"][0].results == {"reserve": "reserve-1", "charge": "charge-1"}
 
 
+@only_sync
 def test_step_does_not_start_after_an_erasure(shop, orders):
     def erase():
         orders.j.admin.move_cursor("order", "end", **OPERATOR)  # It would protect the stream.
