@@ -147,8 +147,9 @@ def check_links(situation: Situation, service: Service, *, depth: int) -> None:
     stream = next(iter(service.j.streams()), None)
     typed = {"q": stream or "ann", "stream": stream or "ann", "prefix": "", "to": "end", "id": "order-1"}
     urls = ["/", *(f"/consumer?{urlencode({'name': each.name})}" for each in service.j.admin.consumers())]
-    # The list of all effects can't be complete then, so it has to report the damage.
+    # A page that lists a corrupt effect can't be complete, so it has to report the damage.
     is_corrupt = any(each.reason == "corrupt" for each in situation.causes)
+    damaged = ("/effects?all=1", "/stream?name=corrupt-1") if is_corrupt else ()
     seen = set(map(destination_of, urls))
     with _reusing_the_status():
         for _ in range(depth):
@@ -160,7 +161,7 @@ def check_links(situation: Situation, service: Service, *, depth: int) -> None:
             urls = [link for destination, link in links.items() if destination not in seen]
             seen |= links.keys()
         for url in urls:
-            service.browser.fetch(url, fails_with="Run verify" if is_corrupt and url == "/effects?all=1" else None)
+            service.browser.fetch(url, fails_with="Run verify" if url in damaged else None)
 
 
 @contextlib.contextmanager
