@@ -8,8 +8,10 @@ from recovery.chains import ChainedIntent
 
 
 def repeat_without_lookup() -> None:
+    """Ask by repeating. Without any way to ask, a decline after a timeout would wait for an operator instead."""
+
     def new_intent(*arguments: object, **options: object) -> Intent:
-        return ChainedIntent(*arguments, **options | {"reconcile": None, "idempotent": "forever"})
+        return ChainedIntent(*arguments, **options | {"reconcile": "repeat", "idempotent": "forever"})
 
     mock.patch.object(definition, "ChainedIntent", new_intent).start()
 
