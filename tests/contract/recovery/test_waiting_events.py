@@ -602,6 +602,7 @@ def test_action_takes_effect_while_another_streams_call_hangs(payroll: Payroll, 
     position = payroll.positions["ann 1"]
 
     with payroll.consumer():
+        hanging.wait_until_entered()
         payroll.wait_for_failure("ann 1")
         del payroll.bank["ann 1"]
         if action == "park":
