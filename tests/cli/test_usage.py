@@ -35,6 +35,7 @@ def hostile_text() -> Iterator[list[str]]:
             yield [name, *words]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("arguments", [*hostile_text()], ids=lambda value: " ".join(value).replace(HOSTILE, "HOSTILE"))
 def test_hostile_text_is_escaped_and_causes_no_traceback(path: Path, arguments: list[str]) -> None:
     result = run(*arguments[0].split(), path, *arguments[1:])

@@ -101,6 +101,7 @@ def error_message(call: Callable[[], Any]) -> str:
     return str(caught.value)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method, name", list(each_parameter()))
 def test_wrong_argument_type_error_includes_value(j: Journal, method: str, name: str) -> None:
     text = error_message(lambda: call_with(j, method, {**required_arguments(method), name: Wrong()}))

@@ -132,6 +132,7 @@ INVALID_VALUES: dict[str, Any] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", INVALID_VALUES)
 @pytest.mark.parametrize("method", METHODS)
 def test_invalid_key_raises_value_error(j: Journal, method: str, name: str) -> None:
@@ -155,6 +156,7 @@ WRONG_TYPES: dict[str, Any] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", WRONG_TYPES)
 @pytest.mark.parametrize("method", METHODS)
 def test_wrong_key_type_is_rejected(j: Journal, method: str, name: str) -> None:

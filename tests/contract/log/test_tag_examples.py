@@ -49,6 +49,7 @@ def compete(j: Journal, example: Example, rounds: int) -> None:
         example.check([event.data for event in j.read()], round_number + 1, THREADS)
 
 
+@pytest.mark.slow
 @on_each_store
 @for_each_example
 def test_rule_holds_with_eight_threads(j: Journal, example: Example, monkeypatch: pytest.MonkeyPatch) -> None:

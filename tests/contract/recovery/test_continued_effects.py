@@ -178,6 +178,7 @@ def test_operators_reason_is_not_taken_for_a_continued_effect(j: Journal) -> Non
     assert counts(j) == (False, 10, 10)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("short_log_end")
 @pytest.mark.parametrize(
     "fates, failing",

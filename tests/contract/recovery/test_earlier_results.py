@@ -99,6 +99,7 @@ class Program:
         return value
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("concurrency", [1, 4])
 def test_backlog_causes_the_same_effects_as_single_events(j: Journal, seed: int, concurrency: int) -> None:

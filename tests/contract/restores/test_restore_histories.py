@@ -326,6 +326,7 @@ def test_idempotency_window_starts_at_the_earliest_logged_attempt(shop: Shop, re
     assert (len(shop.sent), outcome(shop)) == (2, "result-lost")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("readings", ["older-first", "newer-first", "older-again", "newer-again"])
 @pytest.mark.parametrize(
     "older, newer, expected",

@@ -91,6 +91,7 @@ def test_refusal_in_the_backup_is_looked_up(shop: Shop, has_logged_success: bool
     assert (outcome(shop), len(shop.sent)) == (expected, 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "answer, expected",
     [(NotPerformed(), FAILED), (None, REFUSED), ("ch_1", FOUND)],

@@ -72,6 +72,7 @@ def test_flipped_byte_is_detected_and_never_hides_a_row(golden: Path, offset: in
             private.run(check)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("offset, mask", [(0, 0xFF), (0, 0x10), (0, 0x40), (7, 1), (7, 0x80), (12, 0xFF), (-1, 1)])
 @pytest.mark.parametrize("table, index", [*itertools.product([STEPS, EFFECTS, LOG], [0, -1]), (LOG, 1), (OWNERS, 0)])
 def test_corrupt_edge_of_a_table_never_makes_an_effect_run_again(
