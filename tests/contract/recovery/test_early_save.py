@@ -1,6 +1,7 @@
 """A consumer saves its cursor in the write of an event's last outcome, unless that could lose something."""
 
 from collections.abc import Iterator
+from functools import partialmethod
 from typing import Any
 
 import pytest
@@ -10,6 +11,7 @@ from journal import Committed, Intent, NotPerformed
 from journal._base.storage import Write
 from journal._engine.consumers.concurrent.coordinator import Coordinator
 from journal._engine.consumers.progress.cursor_rows import CursorView
+from recovery.scheduling.scheduler import Scheduler
 from tests.contract.recovery.payroll import BY, Payroll
 from tests.support.races import Races
 from tests.support.stubs import RecordingLogger, Stub
@@ -50,15 +52,23 @@ def test_lone_event_saves_its_cursor_with_its_outcome(payroll: Payroll, shared: 
 
 
 @pytest.mark.lmdb
-def test_lone_events_of_several_workers_take_no_commit_for_the_cursor(payroll: Payroll, shared: set[int]) -> None:
-    with payroll.consumer():
-        payroll.catch_up()
-        before = payroll.j.store.stats().commits
-        for number in range(10):
-            payroll.add(f"ann {number}")
-            payroll.wait_for(f"ann {number}")
+def test_lone_events_of_several_workers_take_no_commit_for_the_cursor(
+    payroll: Payroll, shared: set[int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    settle = Stub(Scheduler.settle)
+    monkeypatch.setattr(Scheduler, "settle", partialmethod(settle))
 
-        assert payroll.j.store.stats().commits - before == 10 * len(["event", "intent", "outcome"])
+    def count_commits_after(number: int) -> int:
+        """Pay a wage, and wait for its worker. The cursor moves earlier, even before its commit has been counted."""
+        payroll.add(f"ann {number}")
+        wait_until(lambda: settle.count == number)
+        return payroll.j.store.stats().commits
+
+    with payroll.consumer():
+        counts = [count_commits_after(number) for number in range(1, 12)]
+        payroll.wait_for("ann 11")
+
+    assert counts[-1] - counts[0] == 10 * len(["event", "intent", "outcome"])
 
 
 @pytest.mark.usefixtures("shared")
