@@ -3,6 +3,7 @@
 The tests of the README and the web guide show the same for uvicorn and gunicorn.
 """
 
+import contextlib
 import sys
 from pathlib import Path
 
@@ -15,7 +16,7 @@ from .support import Server
 pytestmark = pytest.mark.not_on("win32", reason="a signal does not end a wait there")
 
 SERVICE = """
-import contextlib, os, sys
+import contextlib, os, sys, time
 import journal
 from tests.support.lines import append_line
 
@@ -23,8 +24,12 @@ def note(event_type):
     append_line(os.environ["PAYMENTS_EVENTS"], {"type": event_type, "pid": os.getpid()})
 
 @contextlib.contextmanager
-def dying_consumer():
-    with journal.open(":memory:") as j, j.consumer("mail", intents=lambda _: sys.exit("fatal")) as done:
+def dying_consumer(after_seconds=0):
+    def intents(_):
+        time.sleep(after_seconds)
+        sys.exit("fatal")
+
+    with journal.open(":memory:") as j, j.consumer("mail", intents=intents) as done:
         note("started")
         j.append("orders", {}, op_id="7")
         yield done
@@ -40,8 +45,8 @@ celery.conf.worker_proc_alive_timeout = 120  # A busy machine must not look like
 resources = contextlib.ExitStack()
 
 @celery.task
-def start_consumer():
-    resources.enter_context(dying_consumer())
+def start_consumer(after_seconds=0):
+    resources.enter_context(dying_consumer(after_seconds))
 
 @signals.worker_ready.connect
 def on_ready(**_):
@@ -102,10 +107,13 @@ def test_celery_shuts_down_if_a_consumer_dies_in_its_main_process(server: Server
 
 
 def test_celery_replaces_the_child_in_which_a_consumer_dies(server: Server, tmp_path: Path) -> None:
-    launch_celery(server, tmp_path, start="start_consumer.delay()")
+    # Let the child become idle first. Python misses a signal that arrives just before a blocking read begins.
+    launch_celery(server, tmp_path, start="start_consumer.delay(after_seconds=1)")
 
-    wait_until(lambda: len(server.events("forked")) == 2)
+    with contextlib.suppress(AssertionError):
+        wait_until(lambda: len(server.events("forked")) >= 2)
 
+    assert len(server.events("forked")) == 2, server.log()
     assert server.events("started")[0]["pid"] == server.events("forked")[0]["pid"]
     assert server.is_running
 
