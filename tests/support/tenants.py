@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterator
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from operator import attrgetter
 from typing import Any, Literal
 
-from journal import Committed, Intent, Journal, NotPerformed, Retry, Settled
+from journal import Committed, Intent, Journal, NotPerformed, Retry, RetryAfter, Settled
 from journal.admin import CursorStatus
 from tests.support.async_adapter import blocking
 from tests.support.threads import wait_until
@@ -53,6 +54,12 @@ class Tenants:
 
     def fail(self, *tenants: str) -> None:
         self.errors |= {tenant: NotPerformed("503 unavailable") for tenant in tenants}
+
+    def postpone(self, tenant: str) -> None:
+        """Let a failing tenant ask for a day's delay. A stream can't be dismissed while one of its calls is running."""
+        self.errors[tenant] = RetryAfter(DAY)
+        soon = datetime.now(UTC) + timedelta(hours=1)
+        wait_until(lambda: (self.status(tenant).waiting[0].retry_at or soon) > soon, is_expensive=True)
 
     def lose_answers(self, *tenants: str) -> None:
         self.at_most_once.update(tenants)

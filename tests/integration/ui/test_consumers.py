@@ -389,6 +389,7 @@ def test_one_of_a_thousand_blocked_streams_is_resolved_and_another_is_resent(pag
             expect(page.get_by_role("status")).to_contain_text("recorded as not performed")
             wait_until(lambda: "ann-2" in tenants.sent)
 
+            tenants.postpone("bob")
             page.goto(f"{client.base_url}consumer?name=hooks")
             expect(page.locator(".waiting-events")).not_to_contain_text("bob")
             page.get_by_label("Stream", exact=True).fill("bob")
