@@ -13,8 +13,8 @@ from starlette.types import ASGIApp
 
 
 def find_chromium() -> str | None:
-    """Return the path of the executable, or `None` if it is not on PATH."""
-    return shutil.which("chromium") or shutil.which("chromium-browser")
+    """Return the path of the executable, or `None` if it is not on PATH. The headless shell needs less CPU time."""
+    return shutil.which("chromium-headless-shell") or shutil.which("chromium") or shutil.which("chromium-browser")
 
 
 @contextlib.contextmanager
