@@ -2,10 +2,13 @@
 
 import gc
 import os
+import re
 import shutil
 import signal
 import sys
 import tempfile
+import zlib
+from collections import defaultdict
 from collections.abc import Generator, Iterator
 from pathlib import Path
 
@@ -30,8 +33,17 @@ DEFAULT_DIRECTORIES = tuple(
 LONGEST_FIRST = ("tests/faults/", "tests/integration/")
 """The directories with the longest tests. They start first, so that the workers finish at about the same time."""
 
-ADAPTER_TESTS = ("tests/integration/engines/test_kill_suite.py",)
-"""The prefixes of the tests that get the mark `adapter`. So does each test that needs a browser."""
+STORES_TAKE_TURNS = (
+    "tests/faults/crash/",
+    "tests/faults/postgres/test_move.py",
+    "tests/integration/cli/",
+    "tests/integration/docs/",
+    "tests/integration/observation/",
+    "tests/integration/releases/test_upgrades.py",
+    "tests/integration/servers/",
+    "tests/integration/test_concurrent_releases.py",
+)
+"""The tests that are too slow for CI to run each case on both stores. A case's other store runs nightly."""
 
 PLATFORM = os.environ.get("JOURNAL_TEST_PLATFORM", sys.platform)  # set by tests/support/macos
 
@@ -121,9 +133,27 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     """Add the marks by which .ci/run divides the tests among its parts."""
     if not in_default_directory(item.path):
         item.add_marker(pytest.mark.slow)
-    needs_browser = any(mark.args == ("chromium",) for mark in item.iter_markers("needs"))
-    if needs_browser or item.nodeid.startswith(ADAPTER_TESTS):
+    if any(mark.args == ("chromium",) for mark in item.iter_markers("needs")):
         item.add_marker(pytest.mark.adapter)
+
+
+def is_nightly(item: pytest.Item) -> bool:
+    return any(mark.kwargs.get("nightly") for mark in item.iter_markers("slow"))
+
+
+def let_stores_take_turns(items: list[pytest.Item]) -> None:
+    """Among the variants of a case that differ only in the store, mark all but one as nightly."""
+    tests: defaultdict[str, defaultdict[str, list[pytest.Item]]] = defaultdict(lambda: defaultdict(list))
+    for item in items:
+        if item.nodeid.startswith(STORES_TAKE_TURNS) and not is_nightly(item):
+            test, _, case = item.nodeid.partition("[")
+            tests[test][re.sub(r"\b(lmdb|postgres)\b", "STORE", case)].append(item)
+    for test, cases in tests.items():
+        # The name decides which store begins, or all tests that have only one case would run on the same store.
+        for turn, variants in enumerate(cases.values(), start=zlib.crc32(test.encode())):
+            for item in variants:
+                if item is not variants[turn % len(variants)]:
+                    item.add_marker(pytest.mark.slow(nightly=True))
 
 
 def starting_order(item: pytest.Item) -> int:
@@ -137,7 +167,7 @@ def is_selected(item: pytest.Item) -> bool:
     config = item.config
     if config.option.all or not item.get_closest_marker("slow"):
         return True
-    if any(mark.kwargs.get("nightly") for mark in item.iter_markers("slow")):
+    if is_nightly(item):
         return is_named(item)
     return bool(config.option.markexpr) or not is_default_run(config)
 
@@ -151,6 +181,7 @@ def is_named(item: pytest.Item) -> bool:
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Apply the `needs` and `not_on` marks, leave out the slow tests that were not requested, and order the rest."""
+    let_stores_take_turns(items)
     selected: list[pytest.Item] = []
     deselected: list[pytest.Item] = []
     for item in items:

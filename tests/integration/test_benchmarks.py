@@ -299,7 +299,7 @@ def test_sagas_part_compares_with_dbos_and_times_the_search_for_unfinished_sagas
     assert compared_rows(output, "Milliseconds for `unfinished`") == {"0", "5", "50"}
 
 
-@pytest.mark.slow
+@pytest.mark.slow(nightly=True)
 def test_wide_part_reports_each_interface_and_model(tmp_path: Path) -> None:
     arguments = ["scale.wide", "--quick", "--only", "LMDB", "--disk", str(tmp_path)]
 

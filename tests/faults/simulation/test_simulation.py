@@ -105,9 +105,13 @@ def test_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, workload: type[Si
             workload(seed, bug.settings).run()
 
 
+@pytest.mark.parametrize(
+    "seeds",
+    [pytest.param([0], id="first"), pytest.param([1, 2, 3, 4], id="more", marks=pytest.mark.slow(nightly=True))],
+)
 @pytest.mark.parametrize("workload", WORKLOADS)
-def test_same_seed_gives_same_trace(workload: type[Simulation]) -> None:
-    for seed in range(5):
+def test_same_seed_gives_same_trace(workload: type[Simulation], seeds: list[int]) -> None:
+    for seed in seeds:
         first, second = workload(seed), workload(seed)
 
         assert first.run() == second.run()

@@ -4,6 +4,7 @@ import re
 import shutil
 import subprocess
 import sys
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,13 @@ def test_fast(): pass
 def test_slow(): pass
 @pytest.mark.slow(nightly=True)
 def test_nightly(): pass
+"""
+
+STORES = """
+import pytest
+@pytest.mark.parametrize("store", ["lmdb", "postgres"])
+@pytest.mark.parametrize("case", ["a", "b"])
+def test_case(case, store): pass
 """
 
 SKIPS = """
@@ -60,6 +68,18 @@ def test_arguments_select_tests(tmp_path: Path, arguments: list[str], expected: 
     output = run_pytest(tmp_path, modules, *arguments)
 
     assert set(re.findall(r"PASSED \S+::test_(\w+)", output)) == expected, output
+
+
+def test_each_case_runs_on_one_store_in_ci_and_on_the_other_nightly(tmp_path: Path) -> None:
+    def passed(directory: str, *arguments: str) -> set[tuple[str, str]]:
+        output = run_pytest(tmp_path / directory, {"integration/cli/test_a.py": STORES}, *arguments)
+        return set(re.findall(r"PASSED \S+::test_case\[(\w+)-(\w+)\]", output))
+
+    in_ci = passed("ci", "tests", "-m", "slow")
+    nightly = passed("nightly", "--all", "-m", "slow(nightly=True)")
+
+    assert in_ci in ({("a", "lmdb"), ("b", "postgres")}, {("a", "postgres"), ("b", "lmdb")})
+    assert nightly == set(product("ab", ["lmdb", "postgres"])) - in_ci
 
 
 def collect(*arguments: str) -> list[str]:

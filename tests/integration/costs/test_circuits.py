@@ -107,7 +107,7 @@ def test_ten_times_the_backlog_costs_at_most_twelve_times_as_much(streams_per_na
     assert few[1] < many[1] <= 12 * few[1]
 
 
-@pytest.mark.slow
+@pytest.mark.slow(nightly=True)
 def test_names_that_have_failed_and_ended_leave_no_work_and_a_bounded_memory_behind() -> None:
     def lines_for_healthy_events() -> int:
         before = webhooks.lines

@@ -95,7 +95,9 @@ def tickets(monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
     [
         (2, False),
         # It takes three surprises for a charge that timed out to be found after Ben has got the seat.
-        pytest.param(3, True, marks=pytest.mark.filterwarnings("ignore:no history declined")),
+        pytest.param(
+            3, True, marks=[pytest.mark.slow(nightly=True), pytest.mark.filterwarnings("ignore:no history declined")]
+        ),
         pytest.param(3, False, marks=[pytest.mark.slow(nightly=True), pytest.mark.timeout(900)]),
     ],
     ids=["two surprises", "three with only Ben", "three surprises"],
@@ -139,6 +141,7 @@ def subscribe(j: Journal, work: Work, key: str) -> None:
     j.execute(billing.subscribe, "cus_ann", "ann@example.org", work.clock.now, key=key)
 
 
+@pytest.mark.slow(nightly=True)
 def test_subscriber_pays_for_exactly_the_periods_that_are_credited(monkeypatch: pytest.MonkeyPatch) -> None:
     def scenario(j: Journal, work: Work) -> None:
         bank = FakeStripe()

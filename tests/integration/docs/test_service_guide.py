@@ -37,7 +37,9 @@ def test_page_and_process_are_short() -> None:
     assert len(list(filter(None, lines))) <= 45
 
 
-@pytest.mark.parametrize("verdict", ["quick", "slow", "spam"])
+@pytest.mark.parametrize(
+    "verdict", ["spam", *(pytest.param(each, marks=pytest.mark.slow(nightly=True)) for each in ("quick", "slow"))]
+)
 def test_copy_of_the_example_passes_its_own_test(verdict: str) -> None:
     shutil.copytree(EXAMPLE, "copy")
     command = [sys.executable, "-m", "pytest", "-q", "-W", "error", "--disable-plugin-autoload", "-k", verdict]

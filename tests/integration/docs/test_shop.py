@@ -11,6 +11,7 @@ from datetime import timedelta
 from pathlib import Path
 
 import httpx
+import pytest
 
 import journal
 from tests.conftest import ROOT
@@ -18,6 +19,7 @@ from tests.support.shop import Shop
 from tests.support.workers import EVENTS
 
 
+@pytest.mark.slow(nightly=True)
 def test_200_orders_survive_40_kills(tmp_path: Path) -> None:
     rng = random.Random(19)
     orders = {str(number): "good" if number % 20 else "declined" for number in range(200)} | {"1": "poison"}

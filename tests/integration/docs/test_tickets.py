@@ -154,6 +154,7 @@ def test_one_command_serves_concurrent_bookings_with_complete_json_logs(
     assert audit.exit_code == 0, audit.output
 
 
+@pytest.mark.slow(nightly=True)
 def test_two_processes_without_create_survive_a_kill_and_a_migration(
     stripe: Stripe, start: Callable[..., Server], new_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -226,6 +227,7 @@ def test_sales_match_stripe_after_kills(
         office.check_nothing_is_left_to_do()
 
 
+@pytest.mark.slow(nightly=True)
 @pytest.mark.parametrize("store", ["lmdb", pytest.param("postgres", marks=pytest.mark.postgres)])
 def test_restore_checklist_repeats_no_effect_and_accounts_for_every_charge(
     store: str,

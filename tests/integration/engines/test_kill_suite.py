@@ -8,7 +8,10 @@ import pytest
 
 from tests.integration.docs.pages import ROOT
 
-pytestmark = pytest.mark.not_on("darwin", "win32", reason="the benchmarks are for Linux")
+pytestmark = [
+    pytest.mark.slow(nightly=True),
+    pytest.mark.not_on("darwin", "win32", reason="the benchmarks are for Linux"),
+]
 
 
 @pytest.mark.parametrize(

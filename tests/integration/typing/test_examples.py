@@ -76,6 +76,7 @@ def check(*arguments: str) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.slow(nightly=True)
 def test_strict_mypy_accepts_the_examples(examples: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """One run checks them all, because most of its time goes into the library and its dependencies."""
     (examples / "mypy.ini").write_text(

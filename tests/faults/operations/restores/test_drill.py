@@ -67,12 +67,14 @@ def test_restores_without_logs_protect_only_idempotent_effects_and_lookups(
     assert {order.kind for _, order in result.violations(has_logs=True)} >= {"blind", "once"}
 
 
+@pytest.mark.slow(nightly=True)
 def test_drill_fails_without_the_window(new_drill: NewDrill) -> None:
     result = new_drill("lmdb", 1).run(has_logs=False, look_up_for=0)
 
     assert {order.kind for _, order in result.violations(has_logs=False)} >= {"key", "name"}
 
 
+@pytest.mark.slow(nightly=True)
 def test_failovers_with_the_logs_of_two_workers_repeat_nothing(
     processes: Processes, tmp_path: Path, new_cluster: Callable[..., Cluster]
 ) -> None:

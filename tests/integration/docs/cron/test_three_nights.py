@@ -219,6 +219,7 @@ def run_nights(nights: Nights, fail_over: Callable[[], None] | None = None) -> N
     print(f"{len(nights.bank.paid)} payouts and {len(nights.mail.delivered)} mails: {dict(nights.counts)}")
 
 
+@pytest.mark.slow(nightly=True)
 def test_three_nights_with_kills_agree_with_the_providers_books(bank: Bank, mail: MailServer) -> None:
     run_nights(Nights(bank, mail, lambda name: f"{name}.journal"))
 
