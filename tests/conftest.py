@@ -35,7 +35,6 @@ LONGEST_FIRST = ("tests/faults/", "tests/integration/")
 
 STORES_TAKE_TURNS = (
     "tests/faults/crash/",
-    "tests/faults/postgres/test_move.py",
     "tests/integration/cli/",
     "tests/integration/docs/",
     "tests/integration/observation/",
