@@ -14,10 +14,10 @@ import msgspec
 
 from journal._base import storage
 from journal._base.format.packing import pack_u64
-from journal._base.format.tables import OUTBOX, UNCHECKED
+from journal._base.format.tables import OUTBOX, UNCHECKED, WAITING_ENTRIES
 from journal._base.primitives.requests import Context
 from journal._engine.log.outbox_entries import claimed_stream
-from journal._engine.log.outbox_order import SEARCH_ROWS, WAITING, Entries, read_waiting, select
+from journal._engine.log.outbox_order import SEARCH_ROWS, Entries, read_waiting, select
 
 _TABLES: Final = (UNCHECKED, OUTBOX)
 _ALL_IDS: Final = range(2**63)
@@ -61,7 +61,7 @@ def read_streams(ctx: Context, streams: Collection[str], reader: storage.Reader)
     if (backlog := ctx.outbox_backlog) and (entries := _read_candidates(ctx, backlog, streams, reader)) is not None:
         return entries
 
-    page = reader.scan(*WAITING, SEARCH_ROWS)
+    page = reader.scan(*WAITING_ENTRIES, SEARCH_ROWS)
     ctx.outbox_backlog = None
     if isinstance(page, storage.LastPage):
         if len(page) >= _BACKLOG_MIN:
@@ -70,8 +70,8 @@ def read_streams(ctx: Context, streams: Collection[str], reader: storage.Reader)
 
     # Read the newest entry before the pages. Otherwise a failover between two pages could lose the entries of the
     # first, and a new entry would seem to vouch for them.
-    for newest in storage.checked(reader.scan_back(*WAITING, 1)):
-        backlog = _remember(newest, storage.scan_range(reader, *WAITING, SEARCH_ROWS))
+    for newest in storage.checked(reader.scan_back(*WAITING_ENTRIES, 1)):
+        backlog = _remember(newest, storage.scan_range(reader, *WAITING_ENTRIES, SEARCH_ROWS))
         if (entries := _read_candidates(ctx, backlog, streams, reader)) is not None:
             return entries
     return read_waiting(reader, streams)

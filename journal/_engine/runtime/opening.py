@@ -14,9 +14,9 @@ from typing import Final
 from journal._backends.memory import MemoryStore
 from journal._base import storage
 from journal._base.format import packing, tables
+from journal._base.format.tables import WAITING_ENTRIES
 from journal._base.support.marks import has_mark
 from journal._engine.log import outbox
-from journal._engine.log.outbox_order import WAITING
 from journal._engine.log.tags import needs as tag_needs
 from journal._engine.runtime.handle import Handle
 from journal._engine.runtime.options import OpenOptions
@@ -76,7 +76,7 @@ def _open_once(options: OpenOptions) -> Handle:
     handle = Handle(options)
     handle.ctx.start_timers = TimerThread(handle).start
     handle.ctx.drain_streams = outbox.drain_streams
-    handle.ctx.assumed_empty = WAITING if handle.store.is_remote else None
+    handle.ctx.assumed_empty = WAITING_ENTRIES if handle.store.is_remote else None
     # A strong reference would form a cycle, which would keep a dropped handle open.
     weak_handle = weakref.proxy(handle)
     handle.ctx.run_blocking = lambda steps: SyncDriver(weak_handle).run(steps)
