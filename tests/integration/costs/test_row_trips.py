@@ -1,4 +1,4 @@
-"""Round trips and reads of `run_rows` and `preview_rows`, for a list that has hardly changed."""
+"""Round trips and reads of `run_rows` and `preview_rows`."""
 
 import journal
 from journal import Intent
@@ -42,3 +42,14 @@ def test_edit_needs_no_read_for_each_earlier_version(tmp_path, lmdb_reads, no_ti
             reads.append(lmdb_reads["reads"])
 
     assert 0 < reads[-1] <= reads[2] + 2
+
+
+def test_new_row_takes_no_round_trip_besides_its_commits(new_postgres_url, counts):
+    def count_trips(size):
+        with journal.open(new_postgres_url(), create=True) as j:
+            counts.clear()
+            rows = {f"row-{number}": number for number in range(size)}
+            assert j.run_rows("payouts", rows, intents=lambda row: [Intent(("pay", row.id), str)]).left == ()
+            return counts["trips"]
+
+    assert count_trips(40) - count_trips(20) == 20 * 2  # the commits of the intent and of the outcome
