@@ -14,7 +14,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from recovery.source import C, E, EventWork
+from recovery.intents import Stop
+from recovery.requests import Steps
+from recovery.source import C, E, EffectEnding, EventWork, Source
+from recovery.stops import new_stop
 
 _UNFINISHED: Final = (
     "it is unfinished, but intents no longer returns it. Return it for each event where it has a record"
@@ -36,6 +39,54 @@ _PRECEDED: Final = (
 )
 _KEYS_MAX: Final = 10
 """How many new keys an error lists, so that its advice isn't cut off when it's stored."""
+
+
+def check_sequence(source: Source[C, E], work: EventWork[C, E]) -> Steps[Stop | None]:
+    """Return the stop at an unfinished effect that a sequence lacks, or `None` if a handler may return it.
+
+    For example, a charge fails permanently, and the process dies while running the cancellation that its
+    `on_permanent_failure` returned. After the restart, that cancellation isn't in the list from `intents`, but it
+    will turn up when the handler is called again. If the handler has been removed, the `Stop` reports that instead.
+    """
+    orphan = yield from stop_at_unfinished(source, work)
+    if orphan is None:
+        return None
+    has_new_effect = False
+    with_new_keys = []
+    for effect in work.effects[len(work.outcomes) :]:
+        status = yield from effect.read_status()
+        if not isinstance(status, EffectEnding):
+            has_new_effect = has_new_effect or status.is_new
+            if status.has_new_key:
+                with_new_keys.append(effect)
+        elif status.name == "conflict":  # The handler was removed, which explains the orphan.
+            return new_stop(work.committed, effect.intent.key, "conflict", status.error, effect.provider)
+        elif status.name == "failed":  # Likewise, a command's `on_refused` was removed.
+            return new_stop(work.committed, None, "failed", status.error)
+        elif status.name == "handled":
+            # The event's own failure shows that it had finished all earlier effects. Another caller's failure
+            # doesn't, and a new effect before it could then be the orphan under another key.
+            return orphan if status.is_foreign and has_new_effect else None
+    # Report a possible rename first, or someone who has removed the unfinished step on purpose could overlook it.
+    if with_new_keys and (replaced := stop_at_replaced(source, work, with_new_keys[0])):
+        return replaced
+    return orphan
+
+
+def stop_at_replaced(source: Source[C, E], work: EventWork[C, E], new: E) -> Stop | None:
+    """Return the stop at a begun effect whose place the new key of an effect would take, if there is one."""
+    key = find_replaced(work)
+    if key is None:
+        return None
+    return source.stop_at_orphan(work.committed, key, _explain(work, key, new))
+
+
+def stop_at_unfinished(source: Source[C, E], work: EventWork[C, E], new: E | None = None) -> Steps[Stop | None]:
+    """Return the stop at an unfinished orphan, if there is one. `new` is the effect that is about to start."""
+    key = yield from source.find_orphan(work)
+    if key is None:
+        return None
+    return source.stop_at_orphan(work.committed, key, _explain(work, key, new))
 
 
 def may_be_replaced(work: EventWork[C, E]) -> bool:
@@ -70,7 +121,7 @@ def find_replaced(work: EventWork[C, E]) -> bytes | None:
     return next(iter(missing), None)
 
 
-def explain(work: EventWork[C, E], encoded_key: bytes, new: E | None) -> str:
+def _explain(work: EventWork[C, E], encoded_key: bytes, new: E | None) -> str:
     """Say why an orphan stops its event, and what to do. `new` is the effect that was about to start, if any."""
     if encoded_key in work.left_out:
         return _LEFT_OUT

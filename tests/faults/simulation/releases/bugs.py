@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any, Final
 
 from recovery import orphans
-from recovery.settler import Settler
 from tests.faults.simulation.bugs import Bug
 
 _REPEATED: Final = "step was repeated"
@@ -33,6 +32,6 @@ RELEASE_BUGS: Final = {
         orphans, "find_replaced", _find_any_missing, "needless stop", {"changes": ["remove"]}
     ),
     "unfinished orphan is passed": Bug(
-        Settler, "_stop_at_orphan", _drop_stop, "left in doubt", {"changes": ["remove"]}
+        orphans, "stop_at_unfinished", _drop_stop, "left in doubt", {"changes": ["remove"]}
     ),
 }
