@@ -60,7 +60,7 @@ def test_body_that_never_started_runs_after_a_fix(j: Journal, body: Any, options
 
     j.append("orders", 1, op_id="a")
     deploy(traced(body))
-    assert j.get_effect("mail").reason == "run-failed"
+    assert j.get_effect("mail").reason == "wrong-result"
 
     deploy(blocking(send_async))
     assert j.result("mail") == "sent"
