@@ -12,7 +12,16 @@ TIME_MAX: Final = (1 << 64) - 1
 DIGEST_BYTES: Final = 16
 
 pack_u64: Final = struct.Struct(">Q").pack
-encode: Final = msgspec.msgpack.Encoder().encode
+
+
+def _as_plain_int(value: object) -> int:
+    """Convert a subclass of `int`, which msgspec refuses. Callers pass a `Cursor` or a `Settled` as a position."""
+    if not isinstance(value, int):
+        raise TypeError(f"a record cannot hold a {type(value).__name__}")
+    return int(value)
+
+
+encode: Final = msgspec.msgpack.Encoder(enc_hook=_as_plain_int).encode
 
 
 def digest(data: bytes) -> bytes:
