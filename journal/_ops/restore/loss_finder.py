@@ -9,10 +9,13 @@ from typing import Any
 import msgspec
 
 from journal._base import storage
+from journal._base.codec.keys import keys_with_text
 from journal._base.format import packing, records
 from journal._base.format.records import LostRow, is_erased
 from journal._base.format.tables import RELEASED_WORK, STREAMS
+from journal._base.primitives.rows import pages
 from journal._engine.consumers.repairs.cursor_actions import read_actions
+from journal._engine.effects import ledger
 from journal._engine.effects.steps import command_event_id
 from journal._engine.log import cursors, outbox
 from journal._engine.timers import rows as timer_rows
@@ -32,6 +35,7 @@ class LossFinder:
         self._stored_actions = cache(self._read_stored_actions)
         self._last_states: dict[str, LostRow] = {}  # by consumer, its last pause or resume
         database.execute("CREATE TABLE losses (suffix PRIMARY KEY, row)")
+        database.execute("CREATE TABLE results (key, position)")
 
     def passing(self, lines: Iterable[Line]) -> Iterator[Line]:
         """Yield the lines, and note the losses that they show."""
@@ -39,7 +43,12 @@ class LossFinder:
             if loss := self._loss_in(line):
                 for name in [loss.name] if loss.kind == lost_work.EFFECT_ERASURE else spellings(loss.name):
                     self._add(msgspec.structs.replace(loss, name=name))
+            if line.event == "effect_accepted" and line.position in self._lost:
+                self._database.execute("INSERT INTO results VALUES (?, ?)", [line.text("key"), line.position])
             yield line
+        for results in pages(self._database.execute("SELECT key, position FROM results"), storage.PAGE_RECORDS):
+            for correction in self._corrections_among(results):
+                self._add(correction)
         for last in self._last_states.values():
             if last.kind == "pause" and self._is_action_lost(last):
                 self._add(last)
@@ -77,6 +86,24 @@ class LossFinder:
             op_id = command_event_id(line.text("op_id"), 1)
             return msgspec.structs.replace(_loss(line, lost_work.TIMER_COMMAND), op_id=op_id)
         return _loss(line, "reset") if event == "stream_reset" else None
+
+    def _corrections_among(self, results: list[tuple[str, int]]) -> Iterator[LostRow]:
+        """Yield a loss for each lost result, given by its key and position, that replaced one which is still stored."""
+        # The logs don't tell a tuple from a string that looks like it, so a key can have two rows.
+        wanted = [(key, position, encoded) for key, position in results for encoded in keys_with_text(key)]
+        states = self._store.get([ledger.row_keys(encoded)[0] for _, _, encoded in wanted])
+        for (key, position, _), state in zip(wanted, states, strict=True):
+            if state is not None and state.position < position and _has_result_for_event(state):
+                # If the effect's event has been forgotten, its key stands in for the stream.
+                stream = self._stream_at(state.record.event_position) or key
+                yield LostRow(stream, lost_work.CORRECTION, position, op_id=key)
+
+    def _stream_at(self, position: int) -> str | None:
+        """Return the stream of the event at a position, or `None` if there is no such event."""
+        for row in self._store.read_log(position - 1, 1):
+            if row.position == position and isinstance(row.record, records.OperationRecord):
+                return row.record.stream
+        return None
 
     def _lost_decision(self, line: Line) -> LostRow | None:
         """Return a `LostRow` if a restore may have lost the erasure, timer cancellation or outbox refusal in a line.
@@ -153,6 +180,13 @@ def _loss(line: Line, kind: str) -> LostRow:
         sequence=line.integer("sequence"),
         digest=line.text("content_digest"),
     )
+
+
+def _has_result_for_event(state: ledger.State) -> bool:
+    """Return whether an event's effect has a result that can be read. A direct call has no stream to hold."""
+    if state.problem is not None or not state.record.event_position:
+        return False
+    return state.record.phase is records.ACCEPTED and state.record.proof != records.ERASED
 
 
 def _on_consumer(loss: LostRow) -> LostRow:

@@ -33,6 +33,8 @@ REQUESTS: Final = (EVENT, TIMER_EVENT, TIMER_COMMAND)
 OTHER_EVENT: Final = "other event"
 """An event that a stream has received in place of its lost ones, before it was held."""
 EFFECT_ERASURE: Final = "erasure of an effect"
+CORRECTION: Final = "correction of a result"
+"""The backup has a result that was replaced later. The loss has the effect's key as its `op_id`."""
 OTHER_TIMER_COMMAND: Final = "other timer command"
 
 State = Literal["missing", "changed", "out of order", "back", "to decide"]
@@ -109,8 +111,9 @@ def _find_other_events(reader: storage.Reader) -> Iterator[LostRow]:
     first_lost: dict[str, int] = {}  # by stream, the position of its oldest loss
     for loss in read_all(reader):
         # An action on a consumer has its event's position, and the backup may have later events.
-        has_own_position = not loss.consumer and loss.kind != EFFECT_ERASURE
-        if has_own_position:
+        # A change to an effect's result is no request that could have come back under a new ID.
+        is_change_of_stream = not loss.consumer and loss.kind not in (EFFECT_ERASURE, CORRECTION)
+        if is_change_of_stream:
             first_lost.setdefault(loss.name, loss.position)
     for streams in pages(first_lost):
         last_events = reader.get([STREAMS + stream.encode() for stream in streams])
