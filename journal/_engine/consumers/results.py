@@ -12,8 +12,8 @@ from journal._base.storage import Reader, read_restored
 from journal._engine.consumers.repairs import cursor_actions
 from journal._engine.effects import duplicates, ledger
 from journal._engine.effects.after_restore import logged_effects
-from journal._engine.effects.calls import load_result
 from journal._engine.effects.reading import read_late_events
+from journal._engine.effects.results import load_result
 from journal._engine.effects.steps import step_row_keys
 from journal.errors import CorruptRecordError, EffectUnresolvedError, Key
 

@@ -17,7 +17,7 @@ from journal._base.primitives.requests import Acquire, CallbackError, Context, R
 from journal._base.primitives.validation import check_function, describe_mistake
 from journal._base.storage import Conflict, StoredRow, Write
 from journal._base.support.sizes import VALUE_BYTES_MAX
-from journal._engine.effects.calls import load_result
+from journal._engine.effects.results import load_result
 from journal.errors import CorruptRecordError, EffectPrunedError, Key
 
 

@@ -78,14 +78,14 @@ class ReadAhead:
             self._streak = 0
             self._events_min *= 2
             with contextlib.suppress(CorruptRecordError):  # It may be another event's, which reports it in its turn.
-                return self._read_with_next(keys, calls[0].event_position, count, reader)
+                return self._read_with_next(keys, calls[0].origin.position, count, reader)
         rows = reader.get(keys)
         self._streak = 0 if None in rows else self._streak + 1
         return rows
 
     def _learn_prefix(self, call: EffectCall) -> bool:
         """Remember how a key starts. Return `False` if that says nothing about the keys of other events."""
-        key, event = call.key, call.event
+        key, event = call.key, call.origin.event
         if event is None or not isinstance(key, tuple) or len(key) < 2 or key[0] != event.stream:
             return False
         if key[1:3] == (event.epoch, event.op_id):
