@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any, Final
 
 import pytest
 
+from journal import Journal
 from journal._base.codec.keys import decode_key
 from journal._base.primitives.requests import PollDelay
 from journal._base.storage import Pending, StoredRow
 from journal._engine.runtime import driver, sync_driver
 from tests.faults.simulation.audit import Audit
-from tests.faults.simulation.processes import Process
+from tests.faults.simulation.processes import Process, current_call
 from tests.faults.simulation.timed import TimedSimulation
+from tests.support.stubs import Boom
 
 POLL_SECONDS_MIN: Final = 1.0
 """A run that waits for another would otherwise spend most of the steps on polling."""
@@ -69,3 +72,26 @@ class RunSimulation(TimedSimulation):
     def checked_step(self) -> None:
         self.step()
         self.raise_violation()
+
+    def run_command(self, name: str, command: Callable[[Journal], object]) -> None:
+        """Run a function in a process of its own, without faults, while nothing else is running."""
+        had_faults, self.has_faults = self.has_faults, False
+        self.start(name, command, is_sync=True, process=(process := self.process_type(self)))
+        self.drain(self.checked_step)
+        process.close()
+        self.has_faults = had_faults
+
+    def end_processes(self) -> None:
+        """Kill or shut down each process, and wait until its calls have ended."""
+        for process in self.processes:
+            if not process.is_closing:
+                (process.kill if self.has_faults and self.chance(0.5) else process.shut_down)()
+        for call in self.calls:
+            if call.process.is_killed and call.runner is not None:  # Nothing else would wake an idle consumer.
+                call.runner.cancel()
+        self.drain(self.checked_step)
+
+    def check_alive(self) -> None:
+        """Raise if the calling process was killed, because it can't reach a provider any more."""
+        if current_call.get().process.is_killed:
+            raise Boom("killed")

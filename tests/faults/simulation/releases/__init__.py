@@ -10,12 +10,12 @@ this part of the consumers' simulation, name it `releases`.
     advice     what the programmer and the operator do about a stop
     workload   the releases, their runs, and the runs that follow once the faults have ended
 
-Two kinds of history do repeat an effect, because no rule on the stored data can tell them from a correct program. They
-aren't generated unless you pass the setting in parentheses:
+Releases can overlap, so two processes with different keys may take the same event at the same moment under one name.
+So may two processes of a release that has a random key.
 
-- Two processes with different keys walk the same event at the same moment under one name ("mixed-keys"). So a release
-  starts once the previous one has ended, and a release with a random key has one process at a time.
-- A release renames an event's last begun step, after an earlier release has inserted and run a step in front of it
-  ("hidden-renames"). That looks like the removal of a finished step, followed by the next step. So does a
-  rename that also moves a step to the end, or turns such a list into a generator, and releases don't do either.
+One kind of history does repeat an effect, because no rule on the stored data can tell it from a correct program. It
+isn't generated unless you pass the setting "hidden-renames": a release renames an event's last begun step, after an
+earlier release has inserted and run a step in front of it. That looks like the removal of a finished step, followed by
+the next step. So does a rename that also moves a step to the end, or turns such a list into a generator, and releases
+don't do either.
 """

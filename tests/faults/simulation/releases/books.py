@@ -77,7 +77,5 @@ class Books:
         sim.check(len(answered) == 1, "step was repeated", self._event, step.name, answered)
 
     def _begin(self, text: str) -> None:
-        call = current_call.get()
-        if call.process.is_killed:
-            raise Boom("killed")
-        self._sim.log(f"{call} {text}")
+        self._sim.check_alive()
+        self._sim.log(f"{current_call.get()} {text}")

@@ -26,7 +26,11 @@ def _drop_stop(real: Any, *arguments: Any) -> Any:
 RELEASE_BUGS: Final = {
     "renamed key isn't noticed": Bug(orphans, "find_replaced", lambda *_: None, _REPEATED, {"changes": ["rename"]}),
     "random key isn't noticed in a generator": Bug(
-        orphans, "find_replaced", _only_in_lists, _REPEATED, {"changes": ["randomize"], "generators": 1}
+        orphans,
+        "find_replaced",
+        _only_in_lists,
+        _REPEATED,
+        {"changes": ["randomize"], "generators": 1, "request-fails": 0},
     ),
     "removed step stops its event": Bug(
         orphans, "find_replaced", _find_any_missing, "needless stop", {"changes": ["remove"]}

@@ -10,7 +10,8 @@ from typing import Final
 
 KINDS: Final = ("bare", "continued", "idempotent", "looked-up")
 PROVIDERS: Final = (None, "slow", "slow", "fast")
-CHANGES: Final = ("rename", "randomize", "insert", "remove")
+KEY_CHANGES: Final = ("rename", "randomize")
+CHANGES: Final = (*KEY_CHANGES, "insert", "remove")
 
 
 @dataclass
@@ -61,19 +62,16 @@ class Program:
         program.number += 1
         return program
 
-    @property
-    def has_random_key(self) -> bool:
-        return any(step.label is None for step in self.steps.values())
-
     def returned(self, event: str, parent: str | None) -> list[Step]:
         """Return the steps of `intents` or of a handler, in order."""
         siblings = (step for step in self.steps.values() if step.parent == parent)
         steps = (step for step in siblings if not step.is_removed or event in step.exceptions)
         return sorted(steps, key=lambda step: step.rank_in(event))
 
-    def change(self, random: Random, change: str) -> None:
-        """Make one of the `CHANGES` to a random step, or beside it."""
-        step = random.choice([step for step in self.steps.values() if not step.is_removed])
+    def change(self, random: Random, change: str, *, is_first: bool = False) -> None:
+        """Make one of the `CHANGES` to a random step or to the first, or beside it."""
+        steps = self.returned("", None)[:1] if is_first else self.steps.values()
+        step = random.choice([step for step in steps if not step.is_removed])
         match change:
             case "rename":
                 step.label = f"v{self.number}"

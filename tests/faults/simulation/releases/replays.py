@@ -100,6 +100,10 @@ class Replay:
         renamed = [each for each in self.missing if each.step in self.path and not self.has_begun_behind(each.step)]
         return any(other.since > each.since for each in renamed for other in self.kept.values())
 
+    def has_pending_insertion(self) -> bool:
+        """Return whether a step has yet to begin in front of one that has, which would hide a rename of that one."""
+        return any(step.name not in self.kept and self.has_begun_behind(step) for step in self.path)
+
     def has_begun_behind(self, step: Step) -> bool:
         """Return whether a step of the path has a later one whose key has begun."""
         return any(later.name in self.kept for later in self.path[self.path.index(step) + 1 :])
