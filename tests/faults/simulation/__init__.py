@@ -10,5 +10,6 @@ checks cursors and the in-doubt limits, and `shop/` checks timers, compensations
 doesn't starve its healthy tenants. `batches/` checks `recover` with `keep_going` against the providers' books.
 `releases/` checks that a changed key never repeats an effect, and that a program which keeps its keys isn't stopped.
 `backlogs.py` checks that an event which was read ahead gets no turn once an operator has parked or removed it.
-The planted bugs in that file and in each `bugs.py` show that these checks can fail.
+`erasures.py` and `cancellations.py` check that no intent follows an erasure or a saga's cancellation in the log.
+The planted bugs in `backlogs.py` and in each `bugs.py` show that these checks can fail.
 """

@@ -5,9 +5,11 @@ from collections import Counter
 
 from tests.faults.simulation.backlogs import BacklogSimulation
 from tests.faults.simulation.batches.workload import BatchSimulation
+from tests.faults.simulation.cancellations import CancellationSimulation
 from tests.faults.simulation.commands import CommandSimulation
 from tests.faults.simulation.consumers import ConsumerSimulation
 from tests.faults.simulation.effects import EffectSimulation
+from tests.faults.simulation.erasures import ErasureSimulation
 from tests.faults.simulation.outages.workload import OutageSimulation
 from tests.faults.simulation.releases.workload import ReleaseSimulation
 from tests.faults.simulation.shop.workload import ShopSimulation
@@ -21,6 +23,8 @@ WORKLOADS: dict[str, list[type[Simulation]]] = {
     "backlogs": [BacklogSimulation],
     "batches": [BatchSimulation],
     "releases": [ReleaseSimulation],
+    "erasures": [ErasureSimulation],
+    "cancellations": [CancellationSimulation],
 }
 """Each seed runs every part of its workload."""
 

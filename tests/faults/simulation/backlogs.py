@@ -6,22 +6,22 @@ import math
 from typing import Any, Final
 
 import pytest
-from greenlet import getcurrent
 
 import journal
-from journal._base.format.records import OperationRecord, is_erased
+from journal._base.format.records import OperationRecord, StoredEffectEvent, is_erased
 from journal._base.primitives.requests import Steps, Watch
-from journal._base.storage import StoredRow
+from journal._base.storage import Receipt, StoredRow
 from journal._engine.consumers.concurrent import feed, saver
 from journal._engine.consumers.concurrent.feed import Backlog, Feed
 from journal._engine.consumers.events.effect_calls import ConsumerWork
 from journal._engine.consumers.repairs.known_actions import KnownActions
 from journal._engine.log.streams import read_epoch
+from journal._ops.retention import erasure
 from recovery.workers import Workers
 from tests.faults.simulation.bugs import Bug
 from tests.faults.simulation.consumers import ConsumerSimulation
+from tests.faults.simulation.erasures import ErasedEvents
 from tests.faults.simulation.processes import Call, Process, current_call
-from tests.faults.simulation.scheduler import Thread, pause
 from tests.faults.simulation.simulation import Events
 from tests.faults.simulation.tenants import SIGNED
 from tests.faults.simulation.waiting import CURSOR, Waiting
@@ -63,6 +63,7 @@ class BacklogSimulation(ConsumerSimulation):
         self._removed: dict[Call, set[int]] = {}
         """The events that were gone when each coordinator last slept or collected a worker."""
         self._targets: set[str] = set()
+        self._erased = ErasedEvents(self)
         events = super().set_up()
         self.waiting = self._waiting = MovedCursor(self)
         self.tenants.break_all(self.random.choice((("intents-raises",), ("request-rejected",))))
@@ -71,6 +72,7 @@ class BacklogSimulation(ConsumerSimulation):
         self._situations = set(self.coverage)
         self._race_probability = self.setting("races", 0, 0.002, 0.02)
         self._stall_share = self.setting("stalls", 0, 0.05, 0.3)
+        self._overtaking_share = self.setting("overtaking", 0, 0.2)
         return events
 
     def patch_runtime(self, patch: pytest.MonkeyPatch) -> None:
@@ -106,6 +108,7 @@ class BacklogSimulation(ConsumerSimulation):
 
         patch.setattr(saver, "SAVE_SECONDS", 10)  # A save would notice the operator's action first.
         patch.setattr(feed, "_KEEP_SECONDS", self.setting("keep", 1, 10))
+        patch.setattr(erasure, "_BATCH_OPERATIONS", self.setting("batch", 2, 32))
         patch.setattr(Backlog, "__init__", init)
         patch.setattr(Feed, "read_again", read_again)
         patch.setattr(Workers, "take_ended", take_ended)
@@ -115,6 +118,17 @@ class BacklogSimulation(ConsumerSimulation):
         if self.has_faults and (ahead := self._read_ahead()) and self.chance(self._race_probability):
             self._race(self.random.choice(sorted(ahead)), self.random.choices(RACES, (3, 1, 4, 4, 1))[0])
         super().checked_step()
+
+    def check_record(self, process: Process, row: StoredRow) -> None:
+        self._erased.check_record(row)
+        super().check_record(process, row)
+
+    def check_write(self, process: Process, receipt: Receipt) -> None:
+        self._erased.note_write(receipt)
+
+    def restore(self) -> None:
+        super().restore()
+        self._erased.note_restore()
 
     def check_survivors(self) -> None:
         """Let the backlogs drain for a while. A dismissed event never runs, so not all of them will end."""
@@ -145,9 +159,13 @@ class BacklogSimulation(ConsumerSimulation):
         """Stall the calling coordinator while the operator removes an event, so that it can't follow the cursor."""
         if self.has_faults and (ahead := self._read_ahead()) and self.chance(self._stall_share):
             self._race(self.random.choice(sorted(ahead)), self.setting("removal", "erasures", "resets"))
-            operator = self.calls[-1]
-            while operator in self.calls and isinstance(getcurrent(), Thread):
-                pause(10)
+            self.wait_for(self.calls[-1])
+
+    def race_with_intent(self, intent: StoredEffectEvent) -> None:
+        """Sometimes stall the calling worker while the operator erases the event whose effect it is starting."""
+        if self.has_faults and self.chance(self._overtaking_share):
+            self._race(intent.event_position, "erasures")
+            self.wait_for(self.calls[-1])
 
     def _race(self, position: int, race: str) -> None:
         stream = self.audit.at(position).record.stream
@@ -178,7 +196,7 @@ class BacklogSimulation(ConsumerSimulation):
         self.start(f"{race} of {position}", act, count, REJECTIONS, is_sync=True)
 
 
-_STALLED: Final[dict[str, Any]] = {"races": 0, "keep": 10, "stalls": 0.3}
+_STALLED: Final[dict[str, Any]] = {"races": 0, "keep": 10, "stalls": 0.3, "overtaking": 0}
 
 BACKLOG_BUGS: Final = {
     "reset event is not confirmed": Bug(
