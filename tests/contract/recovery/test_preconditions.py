@@ -100,6 +100,16 @@ def erase(other, stream="ann"):
     other.admin.erase_stream(stream, **BY)
 
 
+def test_erasure_includes_an_effect_that_has_run_since_it_began(j, other):
+    place(j, "ann")
+    walks = [lambda: other.recover(0, intents=lambda event: [Intent("mail", lambda: event.data)])]
+
+    with before_each_commit(j, lambda: walks and walks.pop()()):
+        erase(other)
+
+    assert [(each.phase, each.proof) for each in j.effects()] == [("accepted", None)]
+
+
 @EACH_WALK
 @pytest.mark.parametrize("step", ["mail", "text"])
 def test_event_that_is_erased_before_an_intent_ends_silently(j, log, release, sent, walk, step):
