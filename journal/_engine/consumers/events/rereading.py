@@ -40,7 +40,7 @@ def read_again(work: ConsumerWork, unfinished: UnfinishedEffects, reader: storag
     elif is_erased(stored.record):
         return False
     preconditions.epoch_position = epoch_of(rows[epoch_key]).position
-    unfinished.read_page([work], search, reader)
+    unfinished.read_event(work, search, reader)
     return True
 
 
