@@ -12,6 +12,7 @@ import pytest
 from journal import Committed, Intent, Journal, NotPerformed, Retry
 from journal._base.format.records import INTENT, OperationRecord, StoredEffectEvent, is_erased
 from journal._base.storage import Receipt, StoredRow
+from journal._engine.consumers.repairs.cursor_actions import is_dismissed
 from journal._engine.log.cursors import read_row
 from journal._ops.retention import erasure
 from journal.errors import EffectConflictError, InvalidCompactionError
@@ -199,4 +200,6 @@ class ErasureSimulation(RunSimulation):
         self.check(settled.stopped is None, "recovery stopped without a fault", settled.stopped)
         for row in self.store.read_records(list(self._events)):
             is_sent = self._sent.issuperset(self._keys_of(self._events[row.position]))
-            self.check(is_sent or is_erased(row.record), "mail was lost", row.position)
+            # An erasure can be interrupted after the dismissal that precedes it.
+            is_dropped = is_erased(row.record) or is_dismissed(self.store, CURSOR, row.position, {})
+            self.check(is_sent or is_dropped, "mail was lost", row.position)
