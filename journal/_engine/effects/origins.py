@@ -27,6 +27,7 @@ class Origin(msgspec.Struct, frozen=True, kw_only=True):
         check_foreign: Takes the call, a state that `is_foreign` and a reader, before the effect may reach its provider
             again. It raises if the call must not continue that consumer's work, and otherwise returns its fence.
         check_correction: Does the same for a state whose request the call is about to replace.
+        may_follow_decline: Takes the same arguments for a declined effect, and returns whether to try it again now.
         enter: Asks the consumer for one of the provider's slots. Without one, the effect may still be reused or give
             up. Anything else raises `NoSlotError`.
         take_permit: Asks the consumer for a permit of the provider's rate limit, if the event can queue for one.
@@ -40,6 +41,7 @@ class Origin(msgspec.Struct, frozen=True, kw_only=True):
     trace_ids: dict[str, str] | None = None
     check_foreign: Callable[..., Guards] = lambda *_: {}
     check_correction: Callable[..., Guards] = lambda *_: {}
+    may_follow_decline: Callable[..., bool] = lambda *_: False
     enter: Callable[..., bool] | None = None
     take_permit: Callable[[str | None, float], bool] | None = None
 

@@ -183,7 +183,7 @@ def _report_of(line: Line) -> Report:
             return "unconfirmed"
         case ("effect_failed", "reconcile", "not-performed"):
             return "disproved"
-        case ("effect_failed", _, "not-performed" | "not-started"):
+        case ("effect_failed", _, "not-performed" | "not-started" | "declined"):
             return "refused"
         case ("effect_uncertain", "reconcile", _):
             return next((doubt for doubt in DOUBTS if doubt == reason), "other")

@@ -27,6 +27,7 @@ def test_undo_is_retried_after_a_found_decline(shop):
     orders.begin()
     del shop.before["refund"]
 
-    orders.work(after=DAY)
+    assert (orders.work(after=DAY)[0].needs_operator, shop.done) == (True, ["charge"])
+    orders.work(after=DAY / 24)
 
     assert (orders.where, shop.done) == (("undone", "ship"), ["charge", "refund"])
