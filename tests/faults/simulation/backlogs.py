@@ -17,6 +17,7 @@ from journal._engine.consumers.events.effect_calls import ConsumerWork
 from journal._engine.consumers.repairs.known_actions import KnownActions
 from journal._engine.log.streams import read_epoch
 from journal._ops.retention import erasure
+from recovery.requests import CursorLostError
 from recovery.workers import Workers
 from tests.faults.simulation.bugs import Bug
 from tests.faults.simulation.consumers import ConsumerSimulation
@@ -54,7 +55,7 @@ class BacklogSimulation(ConsumerSimulation):
 
     name = "backlogs"
     process_type = RemoteProcess
-    rejections = REJECTIONS
+    rejections = (*REJECTIONS, CursorLostError)  # The operator may move the cursor back while a call saves it.
 
     def set_up(self) -> Events:
         defaults = {"scenario": "blocked", "names": 0, "tenants": 4, "backlog": 30, "outages": 0, "repair": 12}
