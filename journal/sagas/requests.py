@@ -51,11 +51,10 @@ def _check_is_repeat(stream: str, state: Decisions[Any], event: SagaEvent) -> No
 
 def _wake(j: Journal, saga: SagaDefinition, stream: str) -> None:
     """End the delay of an event that is polling or retrying `on_change`, because the new event waits behind it."""
-    if saga.on_change is None and not any(getattr(step, "poll", None) for step in saga.by_name.values()):
-        return
+    # Our own steps can't tell whether there is one. The wait may have begun in a release that had a poll.
     for event in reversed(door.view_stream(j, stream, saga.name).events):
         kind = decisions.kind_in(event.data)
         if kind in decisions.POLLING:
             door.wake(j, saga.name, event.position)
-        if kind not in ("answered", "resumed", "cancelled"):
+        if kind not in ("answered", "resumed", "cancelled", ""):  # The view may lack the data of a large answer.
             return
