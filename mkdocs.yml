@@ -68,7 +68,7 @@ plugins:
         # A page keeps its first place if a later pattern matches it too.
         Guides:
           - index.md: The problem that the library solves, and a quick start
-          - guides/service.md: A complete service to copy, built on Saga
+          - guides/service.md: Run a saga, with a complete service to copy
           - start/tutorial.md
           - start/*.md
           - guides/*.md
@@ -112,6 +112,7 @@ nav:
       - guides/effects.md
       - guides/failures.md
       - guides/consumers.md
+      - guides/operate-sagas.md
       - guides/processes.md
       - guides/sync.md
       - guides/timers.md

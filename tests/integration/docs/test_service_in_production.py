@@ -183,6 +183,7 @@ def test_adverts_are_published_or_undone_once_despite_kills_and_an_outage(
         serve_late_webhooks(service)
         run_in_another_process(["status", url])
         assert service.client.get("/adverts/999").status_code == 404
+        assert service.client.post("/webhooks/reviews", params={"ad": 999, "is_approved": True}).status_code == 404
         assert service.client.delete("/adverts/1").status_code == 409
         assert service.client.put("/adverts/1", json={"text": "Harp", "cents": 1}).status_code == 409
 
