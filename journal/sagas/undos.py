@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import Any
 
 from journal.sagas import door, effects, states
@@ -44,7 +44,10 @@ def run(replay: Replay) -> Items:
     yield from (intent(key) for key in due if key in records)
     if state.status == "undoing":
         _check_possible(replay, passed)
-        yield from (intent(key) for key in due if key not in records)
+        new = [key for key in due if key not in records]
+        if any(name not in slot.step.undos for slot, name in map(undos.__getitem__, new)):
+            _check_not_renamed(replay, undos)
+        yield from map(intent, new)
     yield decide(stream, state.ending("undone"))
 
 
@@ -57,13 +60,25 @@ def _passed(replay: Replay, slots: Sequence[Slot], records: states.Effects) -> S
     return []
 
 
+def _check_not_renamed(replay: Replay, known: Container[object]) -> None:
+    """Raise if this release lacks an undo that has begun. The plan doesn't list one that an earlier release added."""
+    for record in replay.j.effects(prefix=(replay.stream, "undo")):
+        if record.key not in known:
+            error = LookupError(
+                f"{replay.stream!r} has begun the undo {record.key!r}, which this release lacks, so a new undo might "
+                "repeat it. Put it back under its old name until this saga has ended."
+            )
+            raise door.isolate(error)
+
+
 def _check_possible(replay: Replay, passed: Sequence[Slot]) -> None:
     """Raise if this release says that a step which has happened can't be undone, although the plan allows that."""
     for slot in passed:
         is_impossible = getattr(replay.declared[slot.step.name], "undo", None) == "impossible"
         if is_impossible and replay.has_result(slot):
-            raise LookupError(
+            error = LookupError(
                 f"{replay.stream!r} was cancelled after its step {slot.label!r}, which this release says is impossible "
                 "to undo. To undo the other steps all the same, deploy that step with undo=None or an Undo until this "
                 "saga has ended. Otherwise, finish the saga by hand, and then park and dismiss this event."
             )
+            raise door.isolate(error)
