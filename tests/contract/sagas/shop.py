@@ -1,5 +1,6 @@
 """A fake provider for any step, and a saga that is bound to a journal of either API."""
 
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
@@ -20,10 +21,16 @@ class Order:
     cents: int = 100
 
 
+@dataclass
+class Basket:
+    lines: list[str]
+
+
 class Shop:
     """Builds steps, and lists the requests that have had an effect in `done`.
 
     `before` and `after` map a request's name to an exception or a function, which comes before or after its effect.
+    The name of an item's request ends with that item, as in "hold a".
     """
 
     def __init__(self, open_journal, clock):
@@ -33,11 +40,12 @@ class Shop:
 
     def request(self, name):
         def send(saga, *result):
-            self.seen[name] = (saga, *result)
-            _interfere(self.before.get(name))
-            self.done.append(name)
-            _interfere(self.after.get(name))
-            return f"{name}-{saga.id}"
+            label = name if saga.item is None else f"{name} {saga.item}"
+            self.seen[label] = (saga, *result)
+            _interfere(self.before.get(label))
+            self.done.append(label)
+            _interfere(self.after.get(label))
+            return f"{label}-{saga.id}"
 
         return send
 
@@ -72,6 +80,12 @@ class Shop:
 
 def approval(**options):
     return Wait("approval", **{"timeout": DAY, **options})
+
+
+def elsewhere(function, *arguments):
+    """Call a function as another process would, outside the turn that is running."""
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(function, *arguments).result()
 
 
 def _interfere(fault):

@@ -1,0 +1,128 @@
+"""Named undos, what an undo sees, and the undos that a release changes."""
+
+import pytest
+
+from journal import NotPerformed, Undo, Wait
+from tests.contract.sagas.shop import DAY, OPERATOR, Order, approval
+
+
+def charge(shop, *names):
+    return shop.step("charge", undo={name: Undo(shop.request(name or "uncharge")) for name in names} or None)
+
+
+def cancel_after(shop, *steps):
+    orders = shop.release(*steps, approval())
+    orders.begin()
+    orders.cancel("1")
+    shop.done.clear()
+    return orders
+
+
+def test_named_undos_run_in_order_and_once(shop):
+    orders = cancel_after(shop, "hold", charge(shop, "close", "refund"))
+    shop.before["refund"] = NotPerformed("down")
+    orders.work()
+    assert (shop.done, orders.get("1").error) == (["close"], "NotPerformed: down")
+    shop.before.clear()
+
+    assert (orders.work(after=DAY), shop.done) == ([], ["close", "refund", "unhold"])
+
+
+def test_undo_sees_the_later_results_and_every_answer(shop):
+    orders = shop.release("hold", "charge", approval(), Wait("payment", timeout=None))
+    orders.begin()
+    orders.answer("1", "payment", 5)
+
+    orders.work(after=2 * DAY)
+
+    assert shop.seen["unhold"][0].results == {"hold": "hold-1", "charge": "charge-1", "payment": 5}
+
+
+@pytest.mark.parametrize("planned", [(), ("",), ("close",)])
+def test_added_undo_runs_for_an_open_saga(shop, planned):
+    cancel_after(shop, charge(shop, *planned))
+
+    assert shop.release(charge(shop, *planned, "refund"), approval()).work() == []
+
+    assert shop.done == [*(name or "uncharge" for name in planned), "refund"]
+
+
+def test_undo_that_is_added_halfway_runs_after_those_that_have_begun(shop):
+    shop.before = {"unhold": NotPerformed("down"), "refund": NotPerformed("down")}
+    cancel_after(shop, "check", "hold", charge(shop, "close")).work()
+    orders = shop.release("check", "hold", charge(shop, "refund", "close"), approval())
+
+    for name in ("unhold", "refund"):
+        del shop.before[name]
+        left = orders.work(after=DAY)
+
+    assert (left, shop.done) == ([], ["close", "unhold", "refund", "uncheck"])
+
+
+@pytest.mark.parametrize("names", [("refund", "mail"), (), ("repay",), None])
+def test_ended_saga_runs_nothing_when_its_cursor_is_rewound(shop, names):
+    cancel_after(shop, "hold", charge(shop))
+    shop.release("hold", charge(shop, "refund"), approval()).work()
+    orders = shop.release("other") if names is None else shop.release("hold", charge(shop, *names), approval())
+
+    orders.j.admin.move_cursor("order", 0, **OPERATOR)
+
+    assert (orders.work(), shop.done) == ([], ["refund", "unhold"])
+
+
+@pytest.mark.parametrize("name", ["", "refund"])
+def test_renamed_undo_stops_the_saga_until_it_is_put_back(shop, name):
+    cancel_after(shop, charge(shop, name))
+
+    (left,) = shop.release(charge(shop, "repay"), approval()).work()
+
+    assert (f"the entry {name!r} in its dict of undos" in left.error, shop.done) == (True, [])
+    assert shop.release(charge(shop, name), approval()).work(after=DAY) == []
+    assert shop.done == [name or "uncharge"]
+
+
+@pytest.mark.parametrize(
+    "failing, names", [("unhold", ("repay",)), ("refund", ("repay",)), ("refund", ())], ids=["done", "begun", "dropped"]
+)
+def test_added_undo_that_has_begun_is_neither_repeated_under_a_new_name_nor_forgotten(shop, failing, names):
+    cancel_after(shop, "hold", charge(shop))
+    shop.before[failing] = NotPerformed("down")
+    shop.release("hold", charge(shop, "refund"), approval()).work()
+    shop.before.clear()
+    orders = shop.release("hold", charge(shop, *names), approval())
+
+    orders.work(after=DAY)
+
+    assert ("repay" in shop.done, orders.get("1").status) == (False, "undoing")
+    assert shop.release("hold", charge(shop, "refund"), approval()).work(after=DAY) == []
+    assert shop.done == ["refund", "unhold"]
+
+
+def test_step_that_has_become_impossible_keeps_its_saga_from_being_undone(shop):
+    cancel_after(shop, "hold", charge(shop))
+
+    (left,) = shop.release("hold", shop.step("charge", undo="impossible"), approval(timeout=None)).work()
+
+    assert ("deploy that step with undo=None" in left.error, shop.done) == (True, [])
+    assert (shop.release("hold", charge(shop), approval()).work(after=DAY), shop.done) == ([], ["unhold"])
+
+
+@pytest.mark.parametrize("undo", ["impossible", Undo(print)], ids=["impossible", "added"])
+def test_step_that_was_passed_in_doubt_needs_an_operator_once_it_is_no_longer_harmless(shop, undo):
+    shop.after["mail"] = TimeoutError()
+    cancel_after(shop, "hold", shop.step("mail", undo=None, on_uncertain="continue"))
+    orders = shop.release("hold", shop.step("mail", undo=undo), approval(timeout=None))
+
+    left = orders.work()
+
+    assert (shop.done, orders.get("1").status) == ([], "undoing")
+    assert any(each.needs_operator for each in left)
+
+
+def test_step_that_has_become_impossible_does_not_matter_before_it_has_run(shop):
+    orders = shop.release("hold", approval(), charge(shop))
+    orders.run("1", Order())
+    orders.cancel("1")
+
+    assert shop.release("hold", approval(), shop.step("charge", undo="impossible")).work() == []
+    assert shop.done == ["hold", "unhold"]
