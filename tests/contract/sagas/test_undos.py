@@ -110,7 +110,12 @@ def test_step_that_has_become_impossible_keeps_its_saga_from_being_undone(shop):
 @pytest.mark.parametrize("undo", ["impossible", Undo(print)], ids=["impossible", "added"])
 def test_step_that_was_passed_in_doubt_needs_an_operator_once_it_is_no_longer_harmless(shop, undo):
     shop.after["mail"] = TimeoutError()
-    cancel_after(shop, "hold", shop.step("mail", undo=None, on_uncertain="continue"))
+    orders = shop.release("hold", shop.step("mail", undo=None, on_uncertain="continue"), approval(timeout=None))
+    orders.begin()
+    orders.work(after=DAY)
+    assert orders.where == ("waiting", "approval")
+    orders.cancel("1")
+    shop.done.clear()
     orders = shop.release("hold", shop.step("mail", undo=undo), approval(timeout=None))
 
     left = orders.work()
