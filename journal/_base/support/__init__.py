@@ -19,7 +19,9 @@ marks                    notes on an exception object where it came from
 generics                 the type variables that modules share
 databases                one interface to the transactions of each database library
 django_connections       distinguishes the Django connections of a caller from those of the library
+commit_hooks             calls a function after the commit of a Django connection or a SQLAlchemy session
 
-`locks`, `files`, `processes`, `system`, `signals`, `process_groups`, `databases` and `django_connections` may do I/O,
-and only packages that may do I/O themselves can import them. Any package can use the other modules.
+`locks`, `files`, `processes`, `system`, `signals`, `process_groups`, `databases`, `django_connections` and
+`commit_hooks` may do I/O, and only packages that may do I/O themselves can import them. Any package can use the other
+modules.
 """

@@ -27,8 +27,11 @@ def open_with_entries(directory: Path, *items: tuple[str, Any], **options: Any) 
     return journal.open(directory, **options)
 
 
-def test_enqueue_on_a_local_journal_names_the_alternatives() -> None:
-    with journal.open(":memory:") as j, pytest.raises(TypeError, match=r"postgresql://.*without a connection"):
+def test_enqueue_on_a_local_journal_names_the_alternatives(tmp_path: Path) -> None:
+    with (
+        journal.open(tmp_path, create=True) as j,
+        pytest.raises(TypeError, match=r"postgresql://.*without a connection"),
+    ):
         j.enqueue(object(), "s", 1, op_id="a")
 
 
