@@ -16,8 +16,7 @@ from tests.conftest import ROOT
 def test_every_module_can_be_imported() -> None:
     for package in (journal, recovery):
         for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
-            needs_django_6 = module.name == "journal.contrib.django.tasks"
-            if not module.name.endswith("__main__") and not needs_django_6:
+            if not module.name.endswith("__main__"):
                 importlib.import_module(module.name)
 
 

@@ -84,6 +84,20 @@ with j:
 """
 
 
+def test_lazy_journal_on_sqlite_names_the_alternatives() -> None:
+    program = """
+import django.conf
+from journal.contrib.django import LazyJournal
+
+django.conf.settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}})
+try:
+    LazyJournal()()
+except ValueError as error:
+    print(error)
+"""
+    assert "needs PostgreSQL with psycopg 3. On another" in django_project.run(sys.executable, "-c", program)
+
+
 @pytest.mark.parametrize("store", [pytest.param("postgres", marks=pytest.mark.postgres), "lmdb", "memory"])
 def test_saga_never_outlasts_a_rollback_of_its_start(request, tmp_path, store) -> None:
     database = {"ENGINE": "django.db.backends.sqlite3", "NAME": str(tmp_path / "db")}
