@@ -3,13 +3,14 @@
 import itertools
 import random
 from collections import Counter
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
 import journal
-from tests.faults.chaos.provider import Conditions, Outcome, Request
+from tests.faults.chaos.provider import Conditions, DeclinedError, Outcome, Request
 from tests.faults.chaos.sagas import checks, releases, service
-from tests.faults.chaos.sagas.orders import CLIENTS, NEW, SELLERS, SagaSite
+from tests.faults.chaos.sagas.orders import CLIENTS, NEW, OPERATOR, SELLERS, Order, SagaSite
 from tests.faults.chaos.site import run_seeded
 from tests.faults.chaos.supervisor import Summary, Supervisor
 from tests.support.processes import Process
@@ -18,9 +19,9 @@ ROLES: Final = (*CLIENTS, "cron", *service.CONSUMERS)
 CRASH_POINTS: Final = (*releases.CRASH_POINTS, "before-reply")
 PAUSE_SECONDS_MAX: Final = 0.15
 POLL_SECONDS: Final = 0.05
+COUNTED_STEPS: Final = ("redeem", "screen", "review", "payment")
 BACKLOG_MAX: Final = 12
 """New orders and kills wait while this many orders are open, so that a slow machine spreads the kills as well."""
-FAILURE_SHARE: Final = 0.1
 
 
 class Failures(Conditions):
@@ -30,7 +31,7 @@ class Failures(Conditions):
         self._rng = rng
 
     def outcome(self, request: Request, /) -> Outcome:
-        if request.action == "lookup" or self._rng.random() >= FAILURE_SHARE:
+        if request.action == "lookup" or self._rng.random() >= releases.FAILURE_SHARE:
             return "answered"
         outcomes: list[Outcome] = ["reply lost", "reply lost", "request lost", "throttled"]
         if request.action.startswith("undo ") or request.action == "invoice":
@@ -39,7 +40,18 @@ class Failures(Conditions):
 
 
 class Campaign:
-    def __init__(self, supervisor: Supervisor, site: SagaSite, bug: str | None) -> None:
+    """Also plays the operator.
+
+    Attributes:
+        rolled_out_at: From this index on, the provider's entries were made while no worker had the old release.
+    """
+
+    def __init__(
+        self, supervisor: Supervisor, site: SagaSite, j: journal.Journal, saga: journal.Saga[Order], bug: str | None
+    ) -> None:
+        self.rolled_out_at = 0
+        self._j = j
+        self._saga = saga
         self._supervisor = supervisor
         self._site = site
         self._bug = bug
@@ -64,25 +76,55 @@ class Campaign:
         for number in range(1, size + 1):
             self._site.counters.add("orders")
             if number == size // 2:
-                supervisor.run_until(lambda: self._count_ended() > 0, poll_seconds=POLL_SECONDS)
+                self._run_until(lambda: self._count_ended() > 0 and self._have_stragglers_got_credit())
                 self._site.announce("release deployed")
             if number == size // 2 + min(BACKLOG_MAX // 2, size // 4):
                 self._finish_rollout()
+                self._cancel_stragglers()
             due = kills * number // size - supervisor.kills
             supervisor.kill_at_random(kills=due, pause_seconds_max=PAUSE_SECONDS_MAX, crash_points=CRASH_POINTS)
             self._wait_for_endings(number - BACKLOG_MAX)
         for point in CRASH_POINTS:
             self._site.crash_points.claim(point)
         self._wait_for_endings(size)
-        supervisor.run_until(lambda: not any(map(self._site.unanswered, CLIENTS)), poll_seconds=POLL_SECONDS)
+        self._run_until(lambda: not any(map(self._site.unanswered, CLIENTS)))
+        self._run_until(self._is_idle)
 
     def _finish_rollout(self) -> None:
         for role, worker in self._workers.items():
             if self._releases[role] != NEW:
                 worker.kill_and_restart()
+        self._site.provider.find("")  # The provider answers this after the last requests of the killed workers.
+        self.rolled_out_at = len(self._supervisor.provider.entries)
+
+    def _have_stragglers_got_credit(self) -> bool:
+        return all(self._site.provider.find(f"{script.id}/credit") for script in self._site.unanswered(OPERATOR))
+
+    def _cancel_stragglers(self) -> None:
+        for script in self._site.unanswered(OPERATOR):
+            self._saga.cancel(self._j, script.id)
+            self._site.note_reply(OPERATOR, script.id, "accepted")
+
+    def _run_until(self, condition: Callable[[], object]) -> None:
+        def retry_and_check() -> object:
+            self._retry_declines()
+            return condition()
+
+        self._supervisor.run_until(retry_and_check, poll_seconds=POLL_SECONDS)
+
+    def _retry_declines(self) -> None:
+        """Spare each decline its hour of waiting. Any other delay has to end by itself."""
+        for consumer in self._j.admin.consumers():
+            for event in consumer.waiting:
+                if (event.error or "").startswith(DeclinedError.__name__):
+                    self._j.admin.retry_consumer(consumer.name, position=event.position, actor="ann", reason="paid")
+
+    def _is_idle(self) -> bool:
+        has_work = any(consumer.lag_seconds or consumer.waiting for consumer in self._j.admin.consumers())
+        return not has_work and not list(self._j.unfinished()) and not self._j.store.stats().outbox_waiting
 
     def _wait_for_endings(self, count: int) -> None:
-        self._supervisor.run_until(lambda: self._count_ended() >= count, poll_seconds=POLL_SECONDS)
+        self._run_until(lambda: self._count_ended() >= count)
 
     def _count_ended(self) -> int:
         return sum(key.endswith(("/thank", "/apologize")) for key in set(self._supervisor.provider.delivered()))
@@ -97,24 +139,28 @@ def run(supervisor: Supervisor, *, sagas: int, kills: int, bug: str | None = Non
     provider = supervisor.provider
     provider.conditions = Failures(supervisor.new_rng())
     provider.blocked = {f"{script.id}/{script.declined}" for script in site.scripts if script.declined}
+    site.table.create()
     saga = releases.build_saga(site, NEW)
     counts: Counter[str] = Counter()
 
     with journal.open(site.location, create=True, state=saga.reducer) as j:
-        campaign = Campaign(supervisor, site, bug)
+        campaign = Campaign(supervisor, site, j, saga, bug)
         campaign.play(kills)
-        supervisor.run_until(lambda: not list(j.unfinished()), poll_seconds=POLL_SECONDS)
         faults = supervisor.counts()
         supervisor.kill_all()
 
+        states = {script.id: saga.get(j, script.id) for script in site.scripts}
         for script in site.scripts:
-            state = saga.get(j, script.id)
-            entries = [
-                each for each in provider.entries if each.receipt and each.request.key.startswith(f"{script.id}/")
-            ]
-            checks.check_order(site, script, state, entries)
+            state = states[script.id]
+            needs_added_undo = checks.needs_added_undo(script, provider.entries, campaign.rolled_out_at)
+            entries = [each for each in checks.entries_of(script, provider.entries) if each.receipt]
+            checks.check_order(site, script, state, entries, needs_added_undo=needs_added_undo)
             counts[f"undone: {state.step or 'cancelled'}" if state.status == "undone" else "done"] += 1
-            counts.update(f"sagas with {step}" for step in ("redeem", "screen") if step in state.results)
+            counts.update(f"sagas with {step}" for step in COUNTED_STEPS if step in state.results)
+            if "redeem" in state.results and any(each.request.action == checks.ADDED_UNDO for each in entries):
+                counts["old sagas with the added undo"] += 1
+        checks.check_shop(site, states, provider.entries)
+        assert j.store.stats().outbox_refused == 0
         assert saga.unfinished(j) == []
         assert list(j.store.verify(deep=True)) == []
 

@@ -11,8 +11,8 @@ from typing import Any, Final
 import journal
 from journal import Refused, Retry, Saga
 from tests.faults.chaos.sagas.bugs import BUGS
-from tests.faults.chaos.sagas.orders import OLD, SELLERS, SagaSite, Script
-from tests.faults.chaos.sagas.releases import HASTY_TIMEOUT, Order, build_saga
+from tests.faults.chaos.sagas.orders import OLD, SELLERS, Order, SagaSite, Script
+from tests.faults.chaos.sagas.releases import HASTY_TIMEOUT, build_saga
 
 CONSUMERS: Final = ("first consumer", "second consumer")
 POLL_SECONDS: Final = 0.02
@@ -29,11 +29,12 @@ Call = Callable[..., Any]
 class Worker:
     """The roles other than a consumer, written once for both APIs."""
 
-    def __init__(self, site: SagaSite, saga: Saga[Order], release: int, call: Call) -> None:
+    def __init__(self, site: SagaSite, saga: Saga[Order], release: int, call: Call, *, is_async: bool) -> None:
         self._site = site
         self._saga = saga
         self._release = release
         self._call = call
+        self._is_async = is_async
 
     def play(self, role: str) -> None:
         if role == "cron":
@@ -60,7 +61,14 @@ class Worker:
 
     def _sell(self, script: Script) -> None:
         self._site.note_start(script.id, self._release)
-        self._run_steps(getattr(self._saga, script.method), script.id, Order(script.approval))
+        if script.method == "transaction" and "://" in self._site.location:
+            from tests.faults.chaos.sagas import transactions
+
+            start = transactions.start_async if self._is_async else transactions.start
+            method = partial(start, self._saga, self._site)
+        else:
+            method = self._saga.run if script.method == "run" else self._saga.start
+        self._run_steps(method, script.id, script.order)
 
     def _run_steps(self, method: Callable[..., Any], *arguments: object) -> None:
         try:
@@ -79,8 +87,8 @@ class Worker:
 
     def _approve(self, script: Script) -> None:
         self._wait_for_start(script)
-        time.sleep(random.uniform(0, HASTY_TIMEOUT.total_seconds() * (3 if script.approval == "hasty" else 1)))
-        self._call(self._saga.answer, script.id, script.approval)
+        time.sleep(random.uniform(0, HASTY_TIMEOUT.total_seconds() * (3 if script.order.approval == "hasty" else 1)))
+        self._call(self._saga.answer, script.id, script.order.approval)
 
     def _wait_for_start(self, script: Script) -> None:
         while self._call(self._saga.get, script.id) is None:
@@ -94,7 +102,7 @@ def serve_with_threads(site: SagaSite, role: str, release: int) -> None:
             with saga.consumer(j, retry=RETRY) as done:
                 done.result()
         else:
-            Worker(site, saga, release, lambda method, *arguments: method(j, *arguments)).play(role)
+            Worker(site, saga, release, lambda method, *arguments: method(j, *arguments), is_async=False).play(role)
 
 
 async def serve_with_asyncio(site: SagaSite, role: str, release: int) -> None:
@@ -109,7 +117,7 @@ async def serve_with_asyncio(site: SagaSite, role: str, release: int) -> None:
             async with saga.consumer(j, retry=RETRY) as done:
                 await done
         else:
-            await asyncio.to_thread(Worker(site, saga, release, call).play, role)
+            await asyncio.to_thread(Worker(site, saga, release, call, is_async=True).play, role)
 
 
 def main(site: SagaSite, role: str, release: int, bug: str | None, *, is_async: bool) -> None:

@@ -24,7 +24,14 @@ def test_sagas_on_postgres_repeat_and_forget_nothing(postgres_supervisor: Superv
 @pytest.mark.slow(nightly=True)
 @pytest.mark.parametrize(
     "bug, finding",
-    [("no-lookup", "duplicate"), ("dropped-undo", "forgotten undo"), ("no-commitment", "shipped after a cancellation")],
+    [
+        ("no-lookup", "duplicate"),
+        ("dropped-undo", "forgotten undo"),
+        ("no-commitment", "shipped after a cancellation"),
+        ("no-last-poll", "paid order timed out"),
+        ("no-added-undo", "forgotten undo"),
+        ("stale-status", "wrong status in the table"),
+    ],
 )
 def test_campaign_with_a_planted_bug_fails(
     processes: Processes, tmp_path_factory: pytest.TempPathFactory, bug: str, finding: str
