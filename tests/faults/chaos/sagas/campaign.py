@@ -4,11 +4,12 @@ import itertools
 import random
 from collections import Counter
 from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Final
 
 import journal
-from tests.faults.chaos.provider import Conditions, DeclinedError, Outcome, Request
+from tests.faults.chaos.provider import Conditions, Outcome, Request
 from tests.faults.chaos.sagas import checks, releases, service
 from tests.faults.chaos.sagas.orders import CLIENTS, NEW, OPERATOR, SELLERS, Order, SagaSite
 from tests.faults.chaos.site import run_seeded
@@ -20,6 +21,8 @@ CRASH_POINTS: Final = (*releases.CRASH_POINTS, "before-reply")
 PAUSE_SECONDS_MAX: Final = 0.15
 POLL_SECONDS: Final = 0.05
 COUNTED_STEPS: Final = ("redeem", "screen", "review", "payment")
+LONG_DELAY: Final = timedelta(minutes=30)
+"""Only a decline waits this long, and only until the operator has asked for its retry."""
 BACKLOG_MAX: Final = 12
 """New orders and kills wait while this many orders are open, so that a slow machine spreads the kills as well."""
 
@@ -116,7 +119,7 @@ class Campaign:
         """Spare each decline its hour of waiting. Any other delay has to end by itself."""
         for consumer in self._j.admin.consumers():
             for event in consumer.waiting:
-                if (event.error or "").startswith(DeclinedError.__name__):
+                if event.retry_at and event.retry_at > datetime.now(UTC) + LONG_DELAY:
                     self._j.admin.retry_consumer(consumer.name, position=event.position, actor="ann", reason="paid")
 
     def _is_idle(self) -> bool:
