@@ -21,10 +21,10 @@ def store(j: Journal, saga: SagaDefinition, stream: str, event: SagaEvent, actor
         j.execute(decisions.record, stream, event, None, key=key, actor=actor)
     except decisions.TooEarly:
         raise NotStartedError(stream) from None
-    except (Refused, IdentityConflictError, EffectPrunedError):
+    except (decisions.TooLate, IdentityConflictError, EffectPrunedError):
         if not _cancel_before_point_of_no_return(j, stream, event, key, actor):
             _check_is_repeat(stream, j.load(stream).state, event)
-    _wake(j, saga, stream)
+    _wake(j, saga, stream, event)
 
 
 def _cancel_before_point_of_no_return(j: Journal, stream: str, event: SagaEvent, key: str, actor: str) -> bool:
@@ -49,12 +49,11 @@ def _check_is_repeat(stream: str, state: Decisions[Any], event: SagaEvent) -> No
         raise Refused(f"{stream}: {decisions.explain_refusal(state, event)}") from None
 
 
-def _wake(j: Journal, saga: SagaDefinition, stream: str) -> None:
-    """End the delay of an event that is polling or retrying `on_change`, because the new event waits behind it."""
-    # Our own steps can't tell whether there is one. The wait may have begun in a release that had a poll.
+def _wake(j: Journal, saga: SagaDefinition, stream: str, decision: SagaEvent) -> None:
+    """End the delay of the event that polls, or of the one whose steps are cancelled. The new event waits behind it."""
+    # This release's steps can't tell whether there is a poll. The wait may have begun in a release that had one.
+    outdated = (*decisions.POLLING, *(decisions.BEFORE_STEPS if decision.kind == "cancelled" else ()))
     for event in reversed(door.view_stream(j, stream, saga.name).events):
-        kind = decisions.kind_in(event.data)
-        if kind in decisions.POLLING:
+        if ("started" if event.sequence == 1 else decisions.kind_in(event.data)) in outdated:
             door.wake(j, saga.name, event.position)
-        if kind not in ("answered", "resumed", "cancelled", ""):  # The view may lack the data of a large answer.
             return

@@ -44,8 +44,8 @@ def run(replay: Replay) -> Items:
     yield from (intent(key) for key in due if key in records)
     if state.status == "undoing":
         _check_possible(replay, passed)
-        new = [key for key in due if key not in records]
-        if any(name not in slot.step.undos for slot, name in map(undos.__getitem__, new)):
+        new = {key: undos[key] for key in due if key not in records}
+        if any(name not in slot.step.undos for slot, name in new.values()):
             _check_not_renamed(replay, undos)
         yield from map(intent, new)
     yield decide(stream, state.ending("undone"))
