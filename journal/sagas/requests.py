@@ -18,13 +18,15 @@ def store(j: Journal, saga: SagaDefinition, stream: str, event: SagaEvent, actor
     saga.check_reducer(j)
     key = f"{stream} answered {event.step}" if event.step else f"{stream} cancelled"
     try:
-        j.execute(decisions.record, stream, event, None, key=key, actor=actor)
+        is_new = not j.execute(decisions.record, stream, event, None, key=key, actor=actor)[0].repeated
     except decisions.TooEarly:
         raise NotStartedError(stream) from None
     except (decisions.TooLate, IdentityConflictError, EffectPrunedError):
-        if not _cancel_before_point_of_no_return(j, stream, event, key, actor):
+        is_new = _cancel_before_point_of_no_return(j, stream, event, key, actor)
+        if not is_new:
             _check_is_repeat(stream, j.load(stream).state, event)
-    _wake(j, saga, stream, event)
+    if is_new:  # If a repeat woke the saga, an `on_change` that makes one would be called for ever.
+        _wake(j, saga, stream, event)
 
 
 def _cancel_before_point_of_no_return(j: Journal, stream: str, event: SagaEvent, key: str, actor: str) -> bool:
