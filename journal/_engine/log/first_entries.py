@@ -29,6 +29,11 @@ def mark(prefix: str, field: str) -> dict[str, str]:
     return {_REDUCER: prefix, _IDENTITY: field}
 
 
+def is_marked(entry: OutboxRow) -> bool:
+    """Return whether an entry starts a reducer's stream."""
+    return _REDUCER in decode_metadata(entry.metadata)
+
+
 def without_mark(metadata: bytes) -> bytes:
     """Return the metadata with which an entry's event is stored."""
     items = decode_metadata(metadata)
