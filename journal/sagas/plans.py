@@ -11,6 +11,10 @@ Plan = list[tuple[str, str]]
 """Each step's name and role: "step", "undoable", "impossible" or "wait". A notification's is "done" or "undone"."""
 
 ENDINGS: Final = ("done", "undone")
+"""The roles of the notifications, and the statuses after which they run."""
+ABANDONED: Final = "abandoned"
+LAST_KINDS: Final = (*ENDINGS, ABANDONED)
+"""The kinds of a saga's last event, and its statuses from then on."""
 UNNAMED: Final = ""
 """The name of an undo that is given without one."""
 
