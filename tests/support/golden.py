@@ -11,7 +11,16 @@ import msgspec
 import journal
 from journal._backends.lmdb import owners
 from journal._base.format.records import FORMAT_VERSION, OwnerRow
-from journal._base.format.tables import CURSOR_ACTIONS, CURSORS, IDENTITIES, STEPS, TAG_NEEDS, TAGS
+from journal._base.format.tables import (
+    CURSOR_ACTIONS,
+    CURSORS,
+    IDENTITIES,
+    OPEN_STREAMS,
+    OPENING_ORDER,
+    STEPS,
+    TAG_NEEDS,
+    TAGS,
+)
 from journal._engine.log import hooks
 from tests.support.journals import accept, leave_failed, leave_open, leave_uncertain
 from tests.support.lmdb_files import read_rows
@@ -131,6 +140,15 @@ def tag_rows(directory: Path) -> dict[str, str]:
     return {key: value for key, value in rows.items() if key >= TAGS.hex() or key.startswith(TAG_NEEDS.hex())}
 
 
+def saga_rows(directory: Path) -> dict[str, str]:
+    """Start a saga in a new journal, and return the rows that mark it as open."""
+    orders = journal.Saga("order", int, [journal.Wait("payment", timeout=timedelta(days=1))])
+    with journal.open(directory, create=True, state=orders.reducer, clock=lambda: START, logger=RecordingLogger()) as j:
+        orders.start(j, "17", 5)
+    tables = (OPEN_STREAMS.hex(), OPENING_ORDER.hex())
+    return {key: value for key, value in hex_rows(directory).items() if key.startswith(tables)}
+
+
 def gap_rows(directory: Path) -> dict[str, str]:
     """Open the backup of a new journal, and return its indexes and its log."""
     with (
@@ -157,6 +175,8 @@ if __name__ == "__main__":
         (DATA / "erasure-rows.json").write_text(json.dumps(erasure_rows(Path(name)), indent=1) + "\n")
     with tempfile.TemporaryDirectory() as name:
         (DATA / "tag-rows.json").write_text(json.dumps(tag_rows(Path(name)), indent=1) + "\n")
+    with tempfile.TemporaryDirectory() as name:
+        (DATA / "saga-rows.json").write_text(json.dumps(saga_rows(Path(name)), indent=1) + "\n")
     with tempfile.TemporaryDirectory() as name:
         (DATA / "gap-rows.json").write_text(json.dumps(gap_rows(Path(name)), indent=1) + "\n")
     with tempfile.TemporaryDirectory() as name:
