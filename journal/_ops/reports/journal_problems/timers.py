@@ -6,7 +6,10 @@ from collections.abc import Iterator
 from typing import Final
 
 from journal._base.codec.text import format_count, format_duration, format_key, format_second, one_line
+from journal._base.format.records import TimerRow
+from journal._base.storage import Reader
 from journal._base.support.sizes import SECOND_NS
+from journal._engine.log import open_streams
 from journal._ops.reports.journal_problems.survey import Survey, unlisted
 from journal.values import Timer
 from journal.values.admin import Status
@@ -77,6 +80,11 @@ def collect(survey: Survey) -> Iterator[Problem]:
                 remedies=tuple(map(cancellation, timers)),
             )
     yield from unlisted("timer-failing", undescribed, "failing timers", needs_operator=True)
+
+
+def is_working_deadline(reader: Reader, timer: Timer | TimerRow) -> bool:
+    """Return whether an open saga relies on a timer, which therefore can't be cancelled. One that has failed can."""
+    return timer.state in ("pending", "held") and open_streams.read(reader, timer.stream) is not None
 
 
 def cancellation(timer: Timer) -> Remedy:
