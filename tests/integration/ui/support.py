@@ -34,6 +34,7 @@ ACTION_PATHS = (
     "dismiss",
     "cursor",
     "repair",
+    "saga",
 )
 PAGES = {
     "": "lost@example.org",
@@ -48,6 +49,7 @@ PAGES = {
     "streams?prefix=or": "3 events",
     "stream?name=orders": "sent@example.org",
     "stream?name=orders&id=lost": "lost@example.org",
+    "sagas": "No saga is open",
     "consumers": "fulfil",
     POISON: "no such mailbox",
     PAUSE: "Pause this consumer",
