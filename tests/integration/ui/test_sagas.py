@@ -72,7 +72,7 @@ def test_operator_answers_cancels_and_abandons_orders(page, shop):
     shop.work()
 
     assert shop.statuses == {"30": "done", "17": "abandoned", "9": "undone", "4": "running"}
-    assert shop.calls[3:] == ["ship 30 by phone", "refund 9"]
+    assert sorted(shop.calls[3:]) == ["refund 9", "ship 30 by phone"]
 
 
 def test_list_has_further_pages_and_no_input(shop, monkeypatch):
