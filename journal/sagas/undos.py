@@ -79,6 +79,6 @@ def _check_possible(replay: Replay, passed: Sequence[Slot]) -> None:
             error = LookupError(
                 f"{replay.stream!r} was cancelled after its step {slot.label!r}, which this release says is impossible "
                 "to undo. To undo the other steps all the same, deploy that step with undo=None or an Undo until this "
-                "saga has ended. Otherwise, finish the saga by hand, and then park and dismiss this event."
+                "saga has ended. Otherwise, finish the saga by hand, and then end it with `journal sagas abandon`."
             )
             raise door.isolate(error)
