@@ -63,9 +63,10 @@ def build_parser() -> argparse.ArgumentParser:
     failures.add_argument("--route", dest="routes", action="append", choices=ROUTES)
     failures.add_argument("--limits", action="store_true", help="print the histories that end in a known limit")
 
-    lists = add_campaign("lists", campaigns.run_lists, seeds)
-    lists.add_argument("--server", help="the URL of a PostgreSQL server to use instead of a new one")
-    lists.set_defaults(store="postgres")
+    for name, run in (("lists", campaigns.run_lists), ("sagas", campaigns.run_sagas)):
+        mixed = add_campaign(name, run, seeds)
+        mixed.add_argument("--server", help="the URL of a PostgreSQL server to use instead of a new one")
+        mixed.set_defaults(store="postgres")
 
     add_campaign("repairs", campaigns.run_repairs, store, seeds)
 

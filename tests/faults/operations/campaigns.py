@@ -22,6 +22,7 @@ from tests.faults.operations.restores.drill import Drill
 from tests.faults.operations.restores.enumeration import histories as short_restores
 from tests.faults.operations.restores.enumeration.shop import Kind
 from tests.faults.operations.restores.holds import histories as holds
+from tests.faults.operations.sagas import histories as sagas
 from tests.support.postgres import sql, with_schema
 from tests.support.processes import ForkServer
 
@@ -98,6 +99,17 @@ def run_lists(*, server: str, first: int, count: int) -> Iterator[str]:
     seeds = range(first, first + count)
     yield from _run_seeds(run_seed, None, [seed for seed in seeds if seed % 10], lists.SITUATIONS)
     yield from _run_seeds(run_seed, server, [seed for seed in seeds if not seed % 10], lists.SITUATIONS)
+
+
+def run_sagas(*, server: str, first: int, count: int) -> Iterator[str]:
+    """Run random histories of sagas, their operator and their upkeep. Every tenth runs on PostgreSQL."""
+
+    def run_seed(seed: int, scratch: Scratch) -> Counter[str]:
+        return sagas.run_history(seed, scratch.new_location())
+
+    seeds = range(first, first + count)
+    yield from _run_seeds(run_seed, None, [seed for seed in seeds if seed % 10], sagas.SITUATIONS)
+    yield from _run_seeds(run_seed, server, [seed for seed in seeds if not seed % 10], sagas.SITUATIONS)
 
 
 def run_repairs(*, server: str | None, first: int, count: int) -> Iterator[str]:
