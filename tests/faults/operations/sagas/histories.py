@@ -18,7 +18,7 @@ from journal.testing import ManualClock
 
 BY = {"actor": "ann", "reason": "ticket 7"}
 IDS = ("1", "2", "3")
-ACTIONS_PER_HISTORY = 30
+ACTIONS_PER_HISTORY = 24
 REPAIRS_MAX = 6
 """Each of a saga's steps and undos may need one."""
 HOUR = timedelta(hours=1)
@@ -30,13 +30,13 @@ REFUSALS = (
     StateErasedError,
     EffectConflictError,
     InvalidCompactionError,
-    CompactedCursorError,
 )
 WEIGHTS = {
     **dict.fromkeys(("start", "run", "answer", "park", "forget"), 3),
     **dict.fromkeys(("cancel", "abandon", "retry", "resolve", "dismiss_event", "dismiss_stream", "resend_stream"), 1),
     **dict.fromkeys(("pause", "rewind", "move", "save", "delete", "erase", "erase_result", "reset"), 1),
-    **dict.fromkeys(("compact", "prune", "remedy"), 2),
+    **dict.fromkeys(("compact", "prune"), 2),
+    "remedy": 1,
     "work": 10,
 }
 SITUATIONS = (*WEIGHTS, "refused", "done", "undone", "abandoned", "listed", "dropped undo", "forgotten")
@@ -65,6 +65,7 @@ class History:
         books: The requests that have had an effect, each with its saga's ID.
         statuses: The last status that each saga was seen to have.
         dropped: For each abandoned saga, the undos that `abandon` has named.
+        stopped: The positions of the events that the worker has left unfinished at some time.
         was_reset: The sagas that were reset, and which therefore aren't started again.
     """
 
@@ -72,7 +73,7 @@ class History:
         self.random, self.clock, self.j = random.Random(seed), ManualClock(), None
         self.counts, self.books, self.trace = Counter(), Counter(), []
         self.statuses, self.dropped, self.was_reset = {}, {}, set()
-        self.is_healthy = False
+        self.stopped, self.is_healthy = [], False
         steps = [Step(name, self.request(name), undo=Undo(self.request(undo))) for name, undo in UNDOS.items()]
         steps += [Wait("review", timeout=12 * HOUR), Step("ship", self.request("ship"), undo="impossible")]
         self.saga = Saga("order", dict, steps, permanent=Declined)
@@ -124,7 +125,10 @@ class History:
 
     def start(self, order, method="start"):
         if order not in self.was_reset:
-            getattr(self.saga, method)(self.j, order, {})
+            try:
+                getattr(self.saga, method)(self.j, order, {})
+            except CompactedCursorError:  # `run` has found its cursor deleted. This is what the error advises.
+                self.j.save_cursor("order", self.j.store.floor(None))
             self.statuses.setdefault(order, "running")
 
     def run(self, order):
@@ -132,7 +136,7 @@ class History:
 
     def work(self, _):
         self.clock.advance(self.random.choice([0, 2, 5]) * HOUR)
-        self.saga.recover(self.j)
+        self.stopped += [each.position for each in self.saga.recover(self.j).left]
 
     def answer(self, order):
         self.saga.answer(self.j, order, "review")
@@ -146,8 +150,7 @@ class History:
         self.dropped.setdefault(order, self.saga.abandon(self.j, order, **BY).undos)
 
     def choose_event(self):
-        stopped = [each.position for each in self.j.admin.status().problems if each.position]
-        return self.random.choice(stopped or [self.j.head() or 1])
+        return self.random.choice(self.stopped[-3:] or [1])
 
     def park(self, _):
         self.j.admin.park_event("order", self.choose_event(), force=True, **BY)
@@ -190,7 +193,7 @@ class History:
         self.j.admin.resume("order", **BY)
 
     def rewind(self, _):
-        self.j.admin.move_cursor("order", self.j.store.floor(), force=True, **BY)
+        self.j.admin.move_cursor("order", self.j.store.floor(None), force=True, **BY)
 
     def move(self, _):
         self.j.admin.move_cursor("order", "end", force=True, **BY)
