@@ -37,10 +37,11 @@ def step_intent(
 
 
 def undo_intent(
-    saga: SagaDefinition, key: tuple[str, ...], step: Step[Any], undo: Undo[Any], arguments: NewArguments
+    saga: SagaDefinition, key: tuple[str, ...], step: Step[Any], undo: Undo[Any], arguments: NewArguments, **more: Any
 ) -> Intent:
     """Return the intent of one of a step's undos."""
-    options = intent_options(undo) | {"provider": undo.provider or step.provider, "needs_outcome": True}
+    options = intent_options(undo) | {"provider": undo.provider or step.provider} | more
+    options |= {"needs_outcome": True, "on_uncertain": "stop"}
     return _new_intent(key, undo, arguments, _retrying(options, _declines(saga, step)))
 
 

@@ -12,9 +12,11 @@ from journal.sagas.plans import ABANDONED, step_key
 from journal.sync import Journal
 
 
-def store(j: Journal, commands: door.Commands, stream: str, event: SagaEvent, actor: str) -> None:
-    """Store a decision, unless it already holds."""
+def store(j: Journal, commands: door.Commands, stream: str, event: SagaEvent, actor: str) -> bool:
+    """Store a decision, unless it already holds. Return whether it's new."""
     key = f"{stream} answered {event.step}" if event.step else f"{stream} {event.kind}"
+    if event.kind == ABANDONED and (epoch := door.read_with(j, door.epoch_of, stream)) > 1:
+        key += f" in epoch {epoch}"  # The first key has survived a reset, and nothing else can end such a saga.
     try:
         is_new = commands.execute(decisions.record, stream, event, None, key=key, actor=actor)
     except decisions.TooEarly:
@@ -25,6 +27,7 @@ def store(j: Journal, commands: door.Commands, stream: str, event: SagaEvent, ac
             _check_is_repeat(stream, commands.load(stream).state, event)
     if is_new:  # If a repeat woke the saga, an `on_change` that makes one would be called for ever.
         _wake(j, stream, event)
+    return is_new
 
 
 def _cancel_before_point_of_no_return(

@@ -29,6 +29,8 @@ def run(replay: Replay) -> Items:
     reason = states.find_reason(stream, state, records)
     cause = states.current_slot(stream, state, records)
 
+    condition = replay.only_while("undoing", "undone")
+
     def intent(key: tuple[str, ...]) -> Intent:
         slot, name = undos[key]
         step = replay.declared[slot.step.name]
@@ -37,7 +39,7 @@ def run(replay: Replay) -> Items:
             saga = replay.new_state(replay.steps, slot, "undoing", cause.step.name if cause else None, reason=reason)
             return saga, replay.result_of(slot)
 
-        return effects.undo_intent(replay.saga, key, step, undos_of(step)[name], arguments)
+        return effects.undo_intent(replay.saga, key, step, undos_of(step)[name], arguments, **condition)
 
     # An undo that a release has added comes after those that have begun. In front of them, it would look like a rename.
     due = [key for key, (slot, _) in undos.items() if replay.has_result(slot)]
