@@ -93,7 +93,7 @@ def test_attempt_just_before_the_commit_of_a_cancellation_wins(shop, races, has_
         with suppress(InterruptedError):
             stop_before_intent(orders, interrupt)
     shop.after["ship"] = TimeoutError()  # The saga then stores no event, so only the effect's record can tell.
-    races.after(writes, "_is_unsent", lambda: orders.run("1", Order()))
+    races.after(writes, "_guards_while_unsent", lambda: orders.run("1", Order()))
 
     with pytest.raises(Refused):
         orders.cancel("1")
