@@ -6,12 +6,10 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
-from starlette.testclient import TestClient
 from typer.testing import Result
 
 import journal
 from journal import Journal, Saga, Step, Undo, Wait
-from journal.ui import create_app
 from tests.support.cli import json_logger, run
 
 BASKET = {"address": "12 Secret Lane"}
@@ -64,7 +62,12 @@ class OpenOrders:
         return run("sagas", action, self.location, *arguments, *SIGNED, "--log", self.log)
 
     @contextlib.contextmanager
-    def site(self, *, allow_writes: bool = True) -> Iterator[TestClient]:
+    def site(self, *, allow_writes: bool = True) -> Iterator[Any]:
+        # The quick tests of the commands run without the extra that the pages need.
+        from starlette.testclient import TestClient
+
+        from journal.ui import create_app
+
         with journal.open(self.location, logger=json_logger(self.log)) as j:
             app = create_app(j, authorize=lambda _: "ana", allow_writes=allow_writes)
             with TestClient(app, base_url="http://localhost", headers={"Origin": "http://localhost"}) as client:
