@@ -150,7 +150,7 @@ def new_saga(shop, has_lookup):
     return Saga("order", Order, steps, permanent=Declined)
 
 
-@pytest.mark.slow
+@pytest.mark.slow(nightly=True)
 @pytest.mark.parametrize("has_lookup", [False, True])
 def test_no_history_ships_a_cancelled_order(has_lookup):
     late = []
