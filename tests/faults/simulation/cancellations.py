@@ -11,6 +11,7 @@ from journal import Journal, NotPerformed, Refused, Retry, Saga, SagaState, Step
 from journal._base.codec.keys import decode_key
 from journal._base.format.records import FAILED, INTENT, OperationRecord, StoredEffectEvent
 from journal._base.storage import StoredRow
+from journal.sagas.decisions import TooLate
 from tests.faults.simulation.audit import is_open
 from tests.faults.simulation.processes import Process
 from tests.faults.simulation.runs import RunSimulation
@@ -58,7 +59,7 @@ class CancellationSimulation(RunSimulation):
 
     name = "cancellations"
     process_type = SagaProcess
-    rejections = (Refused,)
+    rejections = (TooLate,)
 
     def __init__(self, seed: int, settings: dict[str, Any] | None = None) -> None:
         super().__init__(seed, settings)

@@ -100,6 +100,7 @@ def test_restore_to_any_point_repeats_and_loses_nothing(request, tmp_path, store
             orders.work()
             orders.decide()
             orders.work()
+            orders.saga.recover(orders.shop.j, max_sleep=0)  # `run` leaves the notification to the worker.
             assert orders.provider.books == books
             if not orders.has_backup:
                 break

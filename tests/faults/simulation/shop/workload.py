@@ -31,6 +31,7 @@ from journal._engine.logging.log_writer import EventLog
 from journal._engine.timers.firing import _OutdatedError
 from journal._ops.restore import lost_work
 from journal.errors import EffectConflictError, InvalidOperationError
+from journal.sagas.decisions import TooEarly, TooLate
 from journal.values.admin import Released
 from tests.faults.simulation.consumers import ATTENDANCE_STEPS, RETRIES, UNBLOCKING_STEPS_MAX
 from tests.faults.simulation.processes import Call, Observer, Process, current_call
@@ -112,7 +113,7 @@ class ShopSimulation(Simulation):
     has_delays = True
     has_timers = True
     has_old_logs = True
-    rejections = (_RejectedError, _OutdatedError, Refused)
+    rejections = (_RejectedError, _OutdatedError, Refused, TooEarly, TooLate)
 
     def __init__(self, seed: int, settings: dict[str, Any] | None = None) -> None:
         defaults = {"steps": 3_000, "always-silent": 0, "unstorable-result": 0, "callers": 10}
