@@ -146,6 +146,8 @@ def check_links(situation: Situation, service: Service, *, depth: int) -> None:
     """Follow each link and GET form of the overview and the consumers' pages, and go on for `depth` clicks in all."""
     stream = next(iter(service.j.streams()), None)
     typed = {"q": stream or "ann", "stream": stream or "ann", "prefix": "", "to": "end", "id": "order-1"}
+    if positions := [each.cursor for each in service.j.admin.consumers() if _has_open_saga(service, each.name)]:
+        typed["to"] = str(int(min(positions)))  # A move past an open saga's events is refused.
     urls = ["/", *(f"/consumer?{urlencode({'name': each.name})}" for each in service.j.admin.consumers())]
     # A page that lists a corrupt effect can't be complete, so it has to report the damage.
     is_corrupt = any(each.reason == "corrupt" for each in situation.causes)
@@ -162,6 +164,10 @@ def check_links(situation: Situation, service: Service, *, depth: int) -> None:
             seen |= links.keys()
         for url in urls:
             service.browser.fetch(url, fails_with="Run verify" if url in damaged else None)
+
+
+def _has_open_saga(service: Service, name: str) -> bool:
+    return "open sagas</a>" in service.browser.fetch(f"/consumer?{urlencode({'name': name})}")
 
 
 @contextlib.contextmanager
