@@ -27,6 +27,11 @@ def format_key(key: Key) -> str:
     return escape(text)
 
 
+def quote(name: str) -> str:
+    """Put a name in quotation marks for a sentence. Unlike `repr`, this only escapes what can't be printed."""
+    return f"'{escape(name)}'"
+
+
 def shell_word(key: Key) -> str:
     """Format a key, a name or an ID as an argument of a suggested command. Every command must use this for them.
 

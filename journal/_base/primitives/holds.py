@@ -8,12 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
+from journal._base.format import stop_causes
 from journal._base.format.packing import digest, encode
 from journal._base.format.records import HoldSubject, OperationRecord
 from journal._base.format.tables import EARLY_COMMANDS, HOLDS, LOST_IDS, STREAMS
 from journal._base.primitives.requests import Context
 from journal._base.storage import Reader, decode_row, prefix_end, read_restored, read_together, read_value, scan_all
-from journal._base.support.marks import HELD_BY_RESTORE, add_mark
+from journal._base.support.marks import set_cause
 from journal.errors import JournalBusyError
 
 
@@ -118,4 +119,4 @@ def check_refused_command(ctx: Context, op_id: str, used_streams: Collection[str
 def _refusal(ctx: Context, stream: str) -> JournalBusyError:
     reason = f"stream {stream!r} is held after a restore, and accepts only its lost requests, in their original order"
     advice = "run `journal status` to see what it lacks, and retry once that is back or the stream has been released"
-    return add_mark(JournalBusyError(ctx.store.location, None, reason, advice, stream), HELD_BY_RESTORE)
+    return set_cause(JournalBusyError(ctx.store.location, None, reason, advice, stream), stop_causes.RESTORED)

@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from journal._base import storage
-from journal._base.format import tables
+from journal._base.format import stop_causes, tables
 from journal._base.format.records import OperationRecord, StepRecord
 from journal._base.primitives import holds
 from journal._base.primitives.requests import Context
-from journal._base.support.marks import HELD_BY_RESTORE, add_mark
+from journal._base.support.marks import set_cause
 from journal._engine.effects.after_restore import changes
 from journal._engine.effects.steps import command_event_id
 from journal._engine.log.new_operation import NewOperation
@@ -49,4 +49,4 @@ def check_repeat(
     if not are_logged or any(reader.get(following)):  # A batch that has lost its end would use up the key too.
         reason = f"the restore has lost the command with key {key!r}, which had other arguments or another actor"
         advice = "resubmit that command exactly as it was. For a separate request, use a new key"
-        raise add_mark(JournalBusyError(ctx.store.location, None, reason, advice), HELD_BY_RESTORE)
+        raise set_cause(JournalBusyError(ctx.store.location, None, reason, advice), stop_causes.RESTORED)

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from journal._base.format import stop_causes
 from journal._base.format.records import StoredEffectEvent
-from journal._base.support.marks import DECLINED, ONLY_ITS_EVENT, add_mark
+from journal._base.support.marks import ONLY_ITS_EVENT, add_mark, set_cause
 from journal._engine.effects import ledger, requested_delays
 from journal._engine.effects.calls import EffectCall
 from journal.errors import EffectFailedError
@@ -29,4 +30,4 @@ def error_for(call: EffectCall, state: ledger.State) -> EffectFailedError:
     """Return the error for a declined effect, which makes a consumer wait until its next attempt is due."""
     error = ledger.failed_error(call.key, state)
     requested_delays.set_delay(error, max(due_at(state.record) - call.ctx.now(), 0) / 1e9)
-    return add_mark(add_mark(error, DECLINED), ONLY_ITS_EVENT)
+    return add_mark(set_cause(error, stop_causes.DECLINED), ONLY_ITS_EVENT)

@@ -51,7 +51,8 @@ def read_history(reader: storage.Reader, name: str, revision: int, indexes: Inde
 def action_of(row: ActionRow) -> CursorAction:
     """Return the public form of an action."""
     key = None if row.key is None else decode_key(row.key)
-    return CursorAction(**asdict(row) | {"action": shown_action(row.action), "at": to_datetime(row.at), "key": key})
+    fields = {name: value for name, value in asdict(row).items() if name != "cause"}
+    return CursorAction(**fields | {"action": shown_action(row.action), "at": to_datetime(row.at), "key": key})
 
 
 def needs_operator(last: CursorAction) -> bool:

@@ -13,14 +13,16 @@ import msgspec
 
 from journal._base import storage
 from journal._base.codec.text import shell_word
+from journal._base.format import stop_causes
 from journal._base.format.records import UNWANTED
 from journal._engine.consumers.repairs import cursor_actions
 from journal._engine.effects.after_restore import logged_effects
 from journal._engine.log import reading
 from journal._engine.log.cursors import read_row
 from journal._ops.reports.effect_states import GONE_ADVICE, state_of
-from journal._ops.reports.labels import is_removal, names_undo, read_event
+from journal._ops.reports.labels import read_event
 from journal._ops.reports.permanent_failures import ConsumedEvent, consumed_event, read_progress
+from journal._ops.reports.recognition import is_removal
 from journal._ops.reports.rows import describe_hold, find_held
 from journal._ops.reports.waiting import FailedRetries
 from journal.errors import NotPerformed
@@ -36,17 +38,24 @@ _UNDETERMINED_ROW: Final = (
     "If an edit of its row has changed the request, the row stays stuck until you record whether it happened, "
     "or dismiss the row."
 )
+_MAY_NEED_OUTCOME: Final = "Its event goes on, unless the effect has an on_permanent_failure or belongs to a saga."
 _CONDITION_NOTICE: Final = "If its give_up_if is still true then, it gives up again instead."
 _DUPLICATE_WARNING: Final = "If it did happen, or its request is still on its way, it will happen twice."
 _LOGGED_WARNING: Final = "The old logs show that it SUCCEEDED. Unless that was undone, it will happen twice."
 
 
 class Consequence(msgspec.Struct, frozen=True):
-    """What follows a resolution. `is_sent` means that the effect needs no further request to be sent."""
+    """What follows a resolution.
+
+    Attributes:
+        is_sent: Whether the effect needs no further request to be sent.
+        unblocks: Whether its event is known to continue without sending it.
+    """
 
     summary: str
     is_sent: bool = False
     warnings: tuple[str, ...] = ()
+    unblocks: bool = False
 
     @property
     def text(self) -> str:
@@ -61,8 +70,8 @@ def has_logged_success(store: storage.Store, effect: EffectDetail) -> bool:
 
 
 def can_stay_unknown(effect: EffectDetail) -> bool:
-    """Return whether to offer "cannot be determined". It's untrue of a certain failure, and doesn't help an undo."""
-    return effect.may_have_happened and not names_undo(effect.record.key)
+    """Return whether to offer "cannot be determined". It's untrue of a certain failure, and may not unblock."""
+    return effect.may_have_happened and not effect.needs_outcome
 
 
 class Forecast:
@@ -77,30 +86,44 @@ class Forecast:
         """Return what follows if `Admin.resolve` accepts these arguments now."""
         if effect.record.phase == "accepted":
             return Consequence(f"It will not be sent, but its result is replaced. {CORRECTION_WARNING}")
-        if isinstance(outcome, Uncertain) and names_undo(effect.record.key):
-            return Consequence("It will not be sent, and its saga can't go on until you record whether it happened.")
-        if not isinstance(outcome, NotPerformed | Uncertain):
-            return Consequence("It will not be sent.")
-        event = consumed_event(self._store, effect.record.key, self._indexes)
-        if isinstance(outcome, Uncertain):
-            is_edited = event is not None and event.is_row and event.later_events
-            return Consequence("It will not be sent.", warnings=(_UNDETERMINED_ROW,) if is_edited else ())
+        if not isinstance(outcome, NotPerformed):
+            return self._without_sending(effect, is_unknown=isinstance(outcome, Uncertain))
 
+        event = consumed_event(self._store, effect.record.key, self._indexes)
         if event is None and effect.blocks_event:
             is_sent, when = True, "by the next recover() that starts before its event, so do not compact that event"
         elif event is None:
             is_sent, when = False, "until the application makes a new call with its key"
         elif event.state == "gone":
             return Consequence(f"It will not be sent unless {_SHARED_KEY}. {GONE_ADVICE}")
-        elif event.is_row and (event.later_events or not event.is_orphan):
+        elif event.is_row and (event.later_events or event.cause != stop_causes.ORPHANED):
             is_sent, when = self._for_row(event, effect.stream or "", resend=resend)
-        elif event.is_orphan:
+        elif event.cause == stop_causes.ORPHANED:
             is_sent, when = False, "unless your code returns its key again, but a new key that replaces it can be"
         else:
             is_sent, when = self._for_consumer(event, effect.stream, resend=resend)
-        return Consequence(
-            f"It {'will' if is_sent else 'will not'} be sent {when}.", is_sent, self._warnings(effect, event)
-        )
+        summary = f"It {'will' if is_sent else 'will not'} be sent {when}."
+        # Only the application's code knows whether a resolution ends a conflict. A row's edit may correct its request.
+        if is_sent and event is not None and event.obstacle and not (event.is_row and event.later_events):
+            summary = f"It can be sent {when}, unless its event is still blocked by {event.obstacle}."
+        return Consequence(summary, is_sent, self._warnings(effect, event))
+
+    def _without_sending(self, effect: EffectDetail, *, is_unknown: bool) -> Consequence:
+        """Return what follows if an operator records that an effect has happened, or that its outcome is unknown."""
+        matters = effect.blocks_event or is_unknown
+        event = consumed_event(self._store, effect.record.key, self._indexes) if matters else None
+        if is_unknown and (effect.needs_outcome or (event and event.cause == stop_causes.NEEDS_OUTCOME)):
+            return Consequence("It will not be sent, and its event can't go on until you record whether it happened.")
+        warning = None
+        if is_unknown and event and event.is_row and event.later_events:
+            warning = _UNDETERMINED_ROW
+        elif effect.blocks_event and event and event.obstacle:
+            warning = f"Its event goes on, unless it's still blocked by {event.obstacle}."
+        elif effect.blocks_event and is_unknown and effect.needs_outcome is None:
+            warning = _MAY_NEED_OUTCOME
+        if warning:
+            return Consequence("It will not be sent.", warnings=(warning,))
+        return Consequence("It will not be sent.", unblocks=effect.blocks_event)
 
     def _warnings(self, effect: EffectDetail, event: ConsumedEvent | None) -> tuple[str, ...]:
         """Return the risks of recording that an effect didn't happen."""

@@ -14,8 +14,8 @@ import msgspec
 
 from journal._base import storage
 from journal._base.format import records, tables
+from journal._base.format.stop_causes import WAITING
 from journal._engine.consumers.progress import delays
-from journal._engine.consumers.progress.failures import WAITING
 from journal._engine.consumers.repairs import cursor_actions, resolutions
 from journal._engine.effects import ledger
 from journal._engine.log import cursors, reading, restores, streams

@@ -68,7 +68,8 @@ ADVICE: Final = {
     "Record that it did not happen only if it should run again.",
     "acknowledged-lost": "The effect was requested again after an operator had acknowledged its loss in a restore. "
     "Check the provider. If it still stands, record that it happened. "
-    "If it was undone, park its event with --force, record that it did not happen, and dismiss the event.",
+    "If it was undone, park its event with --force, record that it did not happen, and dismiss the event. "
+    "An open saga has to be abandoned instead.",
     "proof-rejected": "The effect happened, so you need not ask the provider, but its result cannot be stored. "
     "Resolve it with a result, and change its function to return one that can be stored.",
 }

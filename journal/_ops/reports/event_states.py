@@ -9,10 +9,10 @@ from typing import Literal
 import msgspec
 
 from journal._base.format.records import CursorRow
+from journal._base.format.stop_causes import WAITING
 from journal._base.storage import Reader
 from journal._base.support.times import to_due_datetime
 from journal._engine.consumers.progress import deferred
-from journal._engine.consumers.progress.failures import WAITING
 from journal._engine.consumers.repairs import cursor_actions
 from journal._engine.log.cursors import read_row
 from journal._ops.reports.action_lists import action_of

@@ -1,8 +1,7 @@
-"""Takes out of a report what would be refused because it drops the work of an open stream."""
+"""Leaves out the offers that would drop the work of an open stream, and says how to end that stream instead."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from typing import Final
 
@@ -11,13 +10,12 @@ from msgspec.structs import replace
 from journal._base.primitives.rows import read_each
 from journal._base.storage import Reader
 from journal._engine.log import open_streams
+from journal._ops.reports.cursor_advice import join_paragraphs
 from journal._ops.reports.labels import read_event
 from journal.errors import JournalError
 from journal.values.problems import Problem, Remedy
 
 _DROPPING: Final = ("dismiss_event", "dismiss_stream", "dismiss_all", "move_cursor")
-_SENTENCE_END: Final = re.compile(r"(?<=\.) (?=[A-Z])")
-_DISMISS: Final = re.compile(r"\b[Dd]ismiss\b|until it runs or is dismissed")
 
 
 def without_refused(reader: Reader, lists: Sequence[Sequence[Problem]]) -> Sequence[Sequence[Problem]]:
@@ -31,27 +29,27 @@ def without_refused(reader: Reader, lists: Sequence[Sequence[Problem]]) -> Seque
         return lists
 
 
+def way_out(reader: Reader, stream: str | None, dismissal: str) -> str:
+    """Return some advice to dismiss an event of a stream, or what to do instead if that stream is open."""
+    return _refusal(stream) if stream and open_streams.read(reader, stream) else dismissal
+
+
+def _refusal(stream: str) -> str:
+    return f"You can't drop this work, because {open_streams.describe(stream)}."
+
+
 def _consumers_of(problem: Problem) -> set[str]:
-    """Return the consumers in which a problem's advice or remedies might drop the work of an open stream."""
-    names = {remedy.arguments["name"] for remedy in problem.remedies if remedy.action in _DROPPING}
-    name, slash, _ = (problem.stream or "").partition("/")
-    if slash and problem.consumer in (None, name) and _DISMISS.search(problem.advice or ""):
-        names.add(name)
-    return names
+    """Return the consumers in which a problem's remedies might drop the work of an open stream."""
+    return {remedy.arguments["name"] for remedy in problem.remedies if remedy.action in _DROPPING}
 
 
 def _adapt(reader: Reader, problem: Problem, firsts: dict[str, str]) -> Problem:
-    if not _consumers_of(problem) & firsts.keys():
-        return problem
     refused = [_refusing_stream(reader, remedy, firsts) for remedy in problem.remedies]
-    remedies = tuple(remedy for remedy, stream in zip(problem.remedies, refused, strict=True) if stream is None)
-    advice, stream = problem.advice or "", next(filter(None, refused), None)
-    if problem.stream and open_streams.read(reader, problem.stream):
-        advice, stream = "\n".join(map(_without_dismissals, advice.split("\n"))), problem.stream
+    stream = next(filter(None, refused), None)
     if stream is None:
         return problem
-    ending = f"You can't drop this work, because {open_streams.describe(stream)}."
-    return replace(problem, remedies=remedies, advice="\n".join(filter(None, [*advice.split("\n"), ending])))
+    remedies = tuple(remedy for remedy, stream in zip(problem.remedies, refused, strict=True) if stream is None)
+    return replace(problem, remedies=remedies, advice=join_paragraphs(problem.advice, _refusal(stream)))
 
 
 def _refusing_stream(reader: Reader, remedy: Remedy, firsts: dict[str, str]) -> str | None:
@@ -63,7 +61,3 @@ def _refusing_stream(reader: Reader, remedy: Remedy, firsts: dict[str, str]) -> 
     stream = arguments.get("stream") or (event.stream if event else firsts[arguments["name"]])
     row = open_streams.read(reader, stream)
     return stream if row and row.consumer == arguments["name"] else None
-
-
-def _without_dismissals(paragraph: str) -> str:
-    return " ".join(sentence for sentence in _SENTENCE_END.split(paragraph) if not _DISMISS.search(sentence))

@@ -12,9 +12,9 @@ from journal._base import storage
 from journal._base.codec.keys import encode_key
 from journal._base.codec.text import format_count, one_line
 from journal._base.format.records import INTENT, CircuitRow, FailedRow
+from journal._base.format.stop_causes import NEEDS_OUTCOME, rule_for
 from journal._base.support.times import to_datetime
 from journal._engine.consumers.progress import deferred
-from journal._engine.consumers.progress.failures import NEEDS_OUTCOME
 from journal._engine.effects import ledger
 from journal._engine.log.cursors import keeps_going, read_row
 from journal._engine.log.metadata import stored_at
@@ -22,7 +22,7 @@ from journal._ops.reports.causes import INTERRUPTED, cause_of
 from journal._ops.reports.cursor_advice import join_paragraphs
 from journal._ops.reports.cursor_facts import CursorFacts
 from journal._ops.reports.failed_events import FailedEvent
-from journal._ops.reports.remedies import RETRIED_REASONS, to_retry
+from journal._ops.reports.remedies import to_retry
 from journal.errors import StoredKey
 from journal.values.admin import CursorStatus, Outage
 from journal.values.problems import Problem, Remedy
@@ -246,7 +246,7 @@ def merge_outages(problems: list[Problem]) -> list[Problem]:
     """Return a cursor's problems with one for each provider's outage, which replaces the failures that it causes."""
     merged = {id(problem): problem for problem in problems}
     for outage in (each for each in problems if each.provider and each.reason in ("outage", "at-limit")):
-        failures = [each for each in problems if each.provider == outage.provider and each.reason in RETRIED_REASONS]
+        failures = [each for each in problems if each.provider == outage.provider and rule_for(each.reason).is_outage]
         failures.sort(key=lambda each: not each.needs_operator)
         if failures:
             merged[id(outage)] = _with_failures(outage, [merged.pop(id(each)) for each in failures])
@@ -280,7 +280,7 @@ def _own_failure(facts: CursorFacts, failed: list[FailedEvent]) -> dict[int, Fai
 
 
 def _is_retried(row: FailedRow) -> bool:
-    return row.failure.key is not None and row.failure.reason in RETRIED_REASONS
+    return row.failure.key is not None and rule_for(row.failure.reason).is_outage
 
 
 def describe_outage(outage: Outage) -> str:

@@ -45,9 +45,7 @@ _FOR_ALL: Final = {
 """The purpose and the suggested reason of each action that covers all unfinished repairs."""
 _KINDS_CHARS_MAX: Final = 200
 """Enough for a dozen kinds of effect. If keys contain names, each event can seem to have its own."""
-_OVERDUE_ADVICE: Final = (
-    "It has been parked for a week or more. It blocks the deletion of newer events until it runs or is dismissed."
-)
+_OVERDUE_ADVICE: Final = "It has been parked for a week or more, and blocks the deletion of newer events meanwhile."
 
 
 def list_parked(facts: CursorFacts) -> tuple[CursorAction, ...]:

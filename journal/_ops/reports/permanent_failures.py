@@ -10,9 +10,11 @@ from operator import attrgetter
 from typing import Final, Literal, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from journal._base import storage
 from journal._base.codec.keys import encode_key
+from journal._base.format import stop_causes
 from journal._base.format.records import FAILED, ActionRow, StoredEffectEvent
 from journal._engine.consumers.progress import deferred
 from journal._engine.consumers.repairs import cursor_actions, resolutions
@@ -53,7 +55,8 @@ class ConsumedEvent(msgspec.Struct, frozen=True):
             consumer can no longer read it.
         later_events: The number of events that were appended to its stream after it.
         is_row: Whether it is a version of a row, so that the row's state decides what to do about it.
-        is_orphan: Whether the event has stopped because its `intents` no longer returns this effect.
+        cause: Why the event has last stopped at this effect, if it has, even if it was parked since. See `stop_causes`.
+        obstacle: What may keep the event's next try from reaching the effect, however that is resolved.
     """
 
     consumer: str
@@ -61,7 +64,8 @@ class ConsumedEvent(msgspec.Struct, frozen=True):
     state: _EventState
     later_events: int = 0
     is_row: bool = False
-    is_orphan: bool = False
+    cause: str | None = None
+    obstacle: str | None = None
 
 
 class Failures(NamedTuple):
@@ -158,10 +162,21 @@ def _consumed_event(reader: storage.Reader, key: Key, indexes: cursor_actions.In
     if event is None:
         return ConsumedEvent(name, position, "gone")
     later_events = read_stream(reader, event.stream)[1] - event.sequence
-    failure = checks.read_failure(reader, name, row, position)
-    is_orphan = failure is not None and (failure.reason, failure.key) == ("orphaned", state.record.key)
     progress = read_progress(reader, name, position, indexes)
-    return ConsumedEvent(name, position, progress, later_events, row.kind == ROWS_KIND, is_orphan)
+    consumed = ConsumedEvent(name, position, progress, later_events, row.kind == ROWS_KIND)
+    failure = checks.read_failure(reader, name, row, position)
+    last = cursor_actions.read_last(reader, name, position, indexes)
+    # A failure without a position is that of the cursor's next event, which a parked one is not.
+    if failure is not None and (failure.position or progress == "unread"):
+        return _with_stop(consumed, failure.reason or "error", is_here=failure.key == state.record.key)
+    return consumed if last is None else _with_stop(consumed, last.cause, is_here=last.key == state.record.key)
+
+
+def _with_stop(event: ConsumedEvent, cause: str | None, *, is_here: bool) -> ConsumedEvent:
+    if cause is None:
+        return replace(event, obstacle="whatever stopped it before")
+    rule = stop_causes.rule_for(cause)
+    return replace(event, cause=cause if is_here else None, obstacle=None if rule.reaches_effect else rule.obstacle)
 
 
 def read_progress(reader: storage.Reader, name: str, position: int, indexes: cursor_actions.Indexes) -> _EventState:

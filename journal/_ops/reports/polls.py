@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from journal._base.codec.text import format_count
+from journal._base.format.stop_causes import WAITING
 from journal._base.support.times import to_due_datetime
-from journal._engine.consumers.progress.failures import WAITING
 from journal._engine.consumers.repairs import resolutions
 from journal._engine.log.metadata import stored_at
 from journal._ops.reports import remedies

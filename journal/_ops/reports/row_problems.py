@@ -11,9 +11,9 @@ from journal._base.codec.keys import decode_key, encode_key
 from journal._base.codec.text import format_count, format_key, one_line, truncate
 from journal._base.format.packing import digest
 from journal._base.format.records import UNCERTAIN
+from journal._base.format.stop_causes import WAITING, WITHHELD
 from journal._base.primitives.rows import rehearse
 from journal._base.storage import Store
-from journal._engine.consumers.progress.failures import WAITING, WITHHELD
 from journal._engine.effects import ledger
 from journal._ops.reports import leftovers, remedies
 from journal._ops.reports.causes import silent_owner

@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from journal._base.codec.keys import encode_key
 from journal._base.format.packing import digest
 from journal._base.format.records import ACCEPTED, UNCERTAIN, VIA_RESOLVE, ActionRow
+from journal._base.format.stop_causes import WITHHELD
 from journal._base.primitives import holds
 from journal._base.primitives.rows import read_each
 from journal._base.storage import Reader, Store, read_restored
-from journal._engine.consumers.progress.failures import WITHHELD
 from journal._engine.consumers.repairs import cursor_actions
 from journal._engine.consumers.repairs.cursor_actions import Indexes, is_hold
 from journal._engine.effects import ledger

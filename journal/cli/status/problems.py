@@ -9,7 +9,7 @@ from datetime import datetime
 from itertools import groupby
 from typing import Final
 
-from journal._base.codec.text import format_count, format_second, one_line
+from journal._base.codec.text import format_count, format_second, one_line, quote
 from journal._base.storage import Reader
 from journal._ops.reports import labels
 from journal._ops.reports.remedy_commands import command_for
@@ -85,8 +85,8 @@ class Printer:
     def _describe_event(self, problem: Problem) -> str | None:
         if not problem.position:
             return None
-        name = labels.event_label(self._reader, problem.position) or repr(problem.op_id)
-        return f"{name} in stream {problem.stream!r} (position {problem.position})"
+        name = labels.event_label(self._reader, problem.position) or quote(problem.op_id or "")
+        return f"{name} in stream {quote(problem.stream or '')} (position {problem.position})"
 
 
 def print_omitted(count: int) -> None:

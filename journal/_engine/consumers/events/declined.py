@@ -6,6 +6,7 @@ can die before it has saved one.
 
 from __future__ import annotations
 
+from journal._base.format import stop_causes
 from journal._base.storage import Reader
 from journal._engine.consumers.progress import deferred
 from journal._engine.consumers.repairs import cursor_actions
@@ -24,7 +25,7 @@ def may_retry(call: EffectCall, state: ledger.State, reader: Reader) -> bool:
         return True
     failed = deferred.read_failure(reader, name, row, position)
     for failure in (failed and failed.failure, row.failure):
-        if failure and (failure.reason, failure.key) == (ledger.DECLINED, call.encoded_key):
+        if failure and (failure.reason, failure.key) == (stop_causes.DECLINED, call.encoded_key):
             return not failure.not_before
     last = cursor_actions.read_last(reader, name, position, call.ctx.action_indexes)
     return last is not None and last.action == "retry"  # The event was parked, which has deleted its failure.

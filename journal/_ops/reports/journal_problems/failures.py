@@ -49,8 +49,8 @@ def collect(survey: Survey) -> Iterator[Problem]:
 def _resend_unwanted(name: str, groups: list[str], through: int) -> Iterator[Remedy]:
     if not groups:
         yield Remedy("effects", f"To find the effects of {name!r}")
-    for group in groups:
-        subject = f"the unwanted {name!r} effects in group {group}"
+    for number, group in enumerate(groups, start=1):
+        subject = f"the unwanted {name!r} effects" + (f" (group {number} of {len(groups)})" if len(groups) > 1 else "")
         selection = {"group": group, "through": through, "failed": True}
         yield Remedy("resolve_group", f"To list {subject}", selection | {"dry_run": True}, subject=subject)
         yield Remedy(
