@@ -509,7 +509,7 @@ def test_corrupt_record_stays_intact_in_the_mirror_through_further_commits_and_a
     with journal.open(SHOP) as j, pytest.raises(CorruptRecordError):
         j.store.vacuum()  # This begins a new copy in the other file.
     sell("ink")
-    assert "corrupt row" in status()["mirror_problem"]
+    assert "corrupt entry" in status()["mirror_problem"]
     succeed("store", "stop-mirror", SHOP)
     succeed("store", "restore", MIRROR, "new")
 
@@ -520,7 +520,7 @@ def test_corrupt_key_does_not_turn_the_mirror_off() -> None:
     sell("book")
     flip(SHOP, b"\x01mirror", -1, mask=1)
 
-    with pytest.raises(CorruptRecordError, match="row about its mirror"):
+    with pytest.raises(CorruptRecordError, match="mirror setting"):
         sell("pen", mirror=None)
 
 

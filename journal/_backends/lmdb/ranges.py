@@ -25,7 +25,7 @@ def remove(snapshot: Snapshot, position: int, operation: bytes) -> None:
     prefix = lmdb_format.range_prefix(record.stream)
     for key, value in snapshot.rows(prefix + pack_u64(position), prefix_end(prefix), 1):
         if not value:
-            raise CorruptRecordError(position, "its index row has a wrong checksum", stream=record.stream)
+            raise CorruptRecordError(position, "its index entry has a wrong checksum", stream=record.stream)
         first, last = lmdb_format.from_bytes(value[:8]), lmdb_format.from_bytes(key[-8:])
         if first <= position:
             snapshot.delete(key)

@@ -30,7 +30,7 @@ SCAN_ROWS: Final = 4_096
 
 _RECORD_TABLES: Final = frozenset(table[0] for table in INDEX_TABLES if table != STREAMS)
 
-_OUT_OF_ORDER: Final = "the rows of the data file are out of order"
+_OUT_OF_ORDER: Final = "the entries in the data file are out of order"
 
 Item = tuple[bytes, bytes]
 
@@ -289,9 +289,7 @@ class Snapshot(msgspec.Struct):
             elif getattr(record, "key", None) == key[1:] or key in index_keys(record):  # The first is cheaper.
                 rows.append(storage.StoredRow(key, position, record))
             else:
-                rows.append(
-                    storage.StoredRow(key, position, problem="it does not match the index row that points to it")
-                )
+                rows.append(storage.StoredRow(key, position, problem="it does not match its index entry"))
             bytes_max -= len(data)
             if bytes_max <= 0:
                 break
@@ -516,5 +514,5 @@ def _may_belong(row: Item, start: bytes, end: bytes, before: bytes, following: b
 
 def _corrupt_row(key: bytes, stream: str | None = None) -> CorruptRecordError:
     return CorruptRecordError(
-        None, f"a row of table {lmdb_format.TABLES.get(key[:1])!r} has a wrong checksum", stream=stream
+        None, f"an entry in table {lmdb_format.TABLES.get(key[:1])!r} has a wrong checksum", stream=stream
     )

@@ -92,7 +92,7 @@ def load_row(packed: PackedRow) -> StoredRow:
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         return StoredRow(key, position, problem=f"it cannot be decoded ({error})")
     if key and key not in index_keys(record):
-        return StoredRow(key, position, problem="the index row points to another record")
+        return StoredRow(key, position, problem="the index entry points to another record")
     return StoredRow(
         key, position, replace(record, sequence=sequence or 0) if type(record) is OperationRecord else record
     )

@@ -141,7 +141,7 @@ class Writer:
                 if type(entry.pending.result) is not Receipt:
                     cache.clear()
                 if entry.pending.result is None and entry.losses >= _ATTEMPTS_MIN and started > deadline:
-                    reason = "other writers kept changing the same rows"
+                    reason = "other writers kept changing the same data"
                     entry.pending.result = JournalBusyError(self._location, None, reason, "retry")
             queue = [entry for entry in queue if entry.pending.result is None]
             if queue and losses > 1:  # another owner's reservation comes first

@@ -47,7 +47,7 @@ def import_events(ctx: Context, hooks: Hooks, events: Iterable[Mapping[str, Any]
             raise
         except (msgspec.ValidationError, TypeError, ValueError) as error:
             problem = str(error).removesuffix(".")
-            raise ValueError(f"cannot import row {number}: {problem}. Correct it and repeat the import.") from error
+            raise ValueError(f"cannot import event {number}: {problem}. Correct it and repeat the import.") from error
         if (event.stream, event.op_id) in batch or len(batch) >= PAGE_RECORDS or batch_bytes >= PAGE_BYTES_MAX:
             new_count += yield from _commit(ctx, hooks, batch, first_number)
             batch, batch_bytes, first_number = {}, 0, number
@@ -119,5 +119,5 @@ def _commit_halves(
 
 
 def _note_row(error: Exception, number: int) -> None:
-    note = f"This is row {number} of the import. Earlier rows may be stored, and a repeated import ignores them."
+    note = f"This is event {number} of the import. Earlier ones may be stored, and a repeated import ignores them."
     vars(error).setdefault("__notes__", []).append(note)  # `add_note` fails if a subclass of `Refused` is frozen.

@@ -142,8 +142,8 @@ def check_room(stream: str, old: list[TimerRow], new: list[TimerRow]) -> None:
     """
     if is_unreadable(old):
         reason = (
-            "the row with its timers, or the row next to it, cannot be read. timers() lists that row's timers as "
-            "unreadable. Cancel all of them with cancel_timers(), and set them again"
+            "the entry that stores its timers, or the entry next to it, cannot be read. timers() lists that entry's "
+            "timers as unreadable. Cancel all of them with cancel_timers(), and set them again"
         )
         raise CorruptRecordError(None, reason, stream=stream)
     if len(new) > TIMERS_PER_STREAM_MAX:
@@ -154,7 +154,7 @@ def check_room(stream: str, old: list[TimerRow], new: list[TimerRow]) -> None:
     size = sum(len(timer.payload) for timer in new)
     if size > BYTES_PER_STREAM_MAX:
         raise ValueError(
-            f"the timers of stream {stream!r} would hold {size} bytes of JSON, and the limit is "
+            f"the timers of stream {stream!r} would take {size} bytes of JSON, and the limit is "
             f"{BYTES_PER_STREAM_MAX}. Store large data elsewhere, and put its ID in the event."
         )
 

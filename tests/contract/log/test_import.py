@@ -136,7 +136,7 @@ def test_bad_row_is_named_and_import_can_be_repeated(
 
     with pytest.raises(error, match=field) as caught:
         j.store.import_events([row(1), bad, row(3)])
-    caught.match("row 2")
+    caught.match("event 2")
 
     j.store.import_events([row(1), row(2), row(3)])
     assert [each.data for each in j.read()] == [1, 2, 3]

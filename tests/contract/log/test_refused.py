@@ -78,7 +78,7 @@ def test_import_names_the_refused_row(open_journal: Open, rule: str) -> None:
     with pytest.raises(NoFunds) as raised:
         open_journal(**RULES[rule]).store.import_events([row(1, 3), row(2, -5), row(3, 9)])
 
-    assert "row 2 of the import" in raised.value.__notes__[0]
+    assert "event 2 of the import" in raised.value.__notes__[0]
 
 
 def test_refusal_of_a_stored_event_is_an_invalid_operation(open_journal: Open) -> None:

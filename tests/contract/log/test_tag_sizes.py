@@ -65,7 +65,7 @@ def test_import_divides_its_batches_and_stops_only_at_an_event_that_is_too_large
     j = open_journal(**SERVICE)
 
     assert j.store.import_events(rows([9, 8, 7])) == 3
-    with pytest.raises(InvalidOperationError, match="row 5 of the import"):
+    with pytest.raises(InvalidOperationError, match="event 5 of the import"):
         j.store.import_events(rows([9, 8, 7, 6, 12]))
 
     assert sizes_with(j, 0) == [9, 8, 7, 6]

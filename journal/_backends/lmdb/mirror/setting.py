@@ -47,7 +47,7 @@ def read(snapshot: Snapshot) -> MirrorRow | None:
     row = storage.StoredRow(tables.MIRROR_KEY, 0, value=_read_content(snapshot, tables.MIRROR_KEY))
     setting = storage.decode_row(row, MirrorRow)
     if "\0" in setting.directory or "\0" in setting.journal:
-        raise CorruptRecordError(None, "the journal's row about its mirror has an invalid path")
+        raise CorruptRecordError(None, "the journal's mirror setting has an invalid path")
     return setting
 
 
@@ -60,7 +60,7 @@ def _read_content(snapshot: Snapshot, key: bytes) -> bytes:
     value: bytes = snapshot.txn.get(key, b"")
     if not is_valid(key, value):
         advice = "move the journal aside, and restore it from its mirror or a backup"
-        raise CorruptRecordError(None, "the journal's row about its mirror is invalid", advice=advice)
+        raise CorruptRecordError(None, "the journal's mirror setting is invalid", advice=advice)
     return value[CONTENT]
 
 

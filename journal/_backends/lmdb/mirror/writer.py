@@ -146,7 +146,7 @@ class MirrorWriter:
     def copy_step(self, snapshot: Snapshot, *, switches: bool = False) -> None:
         """After `begin`, write a frame that only continues the base copy, or that starts one in the other file."""
         if is_copy_stuck(snapshot, self.row):
-            raise CorruptRecordError(None, "a row of the journal cannot be copied to the mirror")
+            raise CorruptRecordError(None, "an entry in the journal cannot be copied to the mirror")
         self._append_with_base(snapshot, COPY_STEP_BYTES, switches=switches)
 
     def vacuum(self) -> None:

@@ -78,7 +78,7 @@ def _check_rows(hooks: Hooks, declared: DeclaredTag) -> Steps[list[Finding]]:
         events = "1 event," if count == 1 else f"{count:,} events, such as"
         problem = (
             f"tag {name!r} lacks {events} {first.op_id!r} of stream {first.stream!r} at position {first.position}, "
-            f"because its function has changed or a row was lost; {_REPAIR}"
+            f"because its function has changed or an index entry was lost; {_REPAIR}"
         )
         findings.append(Finding("tags", first.position, problem))
     return findings

@@ -48,7 +48,7 @@ def collect(survey: Survey) -> Iterator[Problem]:
     facts, summary = survey.facts, survey.facts.timers
     if summary.has_damaged_queue:
         advice = (
-            "A row of the queue is corrupt, which means that one stream's timers can't fire. "
+            "An entry in the queue is corrupt, which means that one stream's timers can't fire. "
             f"The command that rebuilds the queue also releases any held timers. {_clock_advice(facts)}"
         )
         yield Problem("timer-queue", "The queue of timers is damaged", True, advice=advice, remedies=(_RELEASE,))
