@@ -7,7 +7,7 @@ the same work again under a new key. An orphan stops its event in three cases:
 2. An effect with a new key is about to take its place. `find_replaced` decides that.
 3. It may have happened, but is in `EventWork.left_out`, because an effect before it has now failed permanently.
 
-A finished effect whose place nothing takes is only a step that was removed, and stops nothing.
+A finished effect whose place nothing takes has simply been removed, and stops nothing.
 """
 
 from __future__ import annotations
@@ -34,8 +34,8 @@ _REPLACED: Final = (
 # We can't look ahead in a generator, whose later code may need the result of the effect that it has just yielded.
 _PRECEDED: Final = (
     "{producer} has yielded the new key {keys} before it. If you have renamed this effect, yield the old key in its "
-    "place for each event where that has a record. If you've added a step in front, yield it after the old steps for "
-    "those events. If you've removed this effect, and no other step repeats it, keep yielding the old intent for them"
+    "place for each event where that has a record. If you've added an effect in front, yield it after the old ones for "
+    "those events. If you've removed this effect, and no other one repeats it, keep yielding the old intent for them"
 )
 _KEYS_MAX: Final = 10
 """How many new keys an error lists, so that its advice isn't cut off when it's stored."""

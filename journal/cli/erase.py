@@ -17,7 +17,7 @@ def erase(
     path: JournalPath,
     *,
     stream: Annotated[str | None, typer.Option("--stream", metavar="NAME", help="Erase a whole stream.")] = None,
-    effect: Annotated[str | None, typer.Option("--effect", metavar="KEY", help="Erase one effect or step.")] = None,
+    effect: Annotated[str | None, typer.Option("--effect", metavar="KEY", help="Erase one effect or `j.step`.")] = None,
     reason: change_options.Reason,
     actor: change_options.Actor = "",
     log: change_options.LogFile = None,

@@ -20,7 +20,7 @@ class Remedy(msgspec.Struct, _Response, frozen=True, repr_omit_defaults=True):
 
     Attributes:
         action: The name of a method of `Admin`, such as "park_event" or "retry_consumer". An action that only the
-            command line and the web interface combine into one step has a name of its own, such as "resolve_group".
+            command line and the web interface offer has a name of its own, such as "resolve_group".
         purpose: When or why to use it, with any warning, in English. It introduces the command, and has no final
             punctuation. It names the `subject`, and says which effects the action will run or drop, as far as they
             are recorded.

@@ -17,7 +17,7 @@ from journal._engine.effects.results import load_result
 from journal._engine.effects.steps import step_row_keys
 from journal.errors import CorruptRecordError, EffectUnresolvedError, Key
 
-_IS_STEP: Final = "this is the key of a step. To get its recorded result, call step() with the same key."
+_IS_STEP: Final = "this is the key of a j.step. To get its recorded result, call j.step() with the same key."
 _IS_UNKNOWN: Final = (
     "it has no record. Either it has not run yet, or it was cleared, forgotten or lost in a restore. "
     "Check the key, whether its event was parked, and whether an older release of your service handled that event "

@@ -74,7 +74,7 @@ class _StepCall:
             data, _ = self._codec.dump(value, VALUE_BYTES_MAX)
         except ValueRejectedError as error:
             problem = describe_mistake("body", value) or error
-            raise TypeError(f"the result of step {self.key!r} cannot be stored: {problem}") from error
+            raise TypeError(f"the result of j.step {self.key!r} cannot be stored: {problem}") from error
         record = StepRecord(self.encoded_key, self.ctx.now(), data)
         write = Write(dict.fromkeys(self._keys, 0), [record])
         result = yield from write

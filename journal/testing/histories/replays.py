@@ -102,7 +102,7 @@ class Turn:
         self.path.append(key)
         if key != known:
             problem = (
-                f"`intents` has changed its answer for {self.event.data!r}. At first, the next step was "
+                f"`intents` has changed its answer for {self.event.data!r}. At first, the next item was "
                 f"{names[known]!r}, but in a replay it is {names[key]!r}. Base your decisions only on the event, "
                 "on the results of earlier effects and on `j.step`."
             )

@@ -139,7 +139,7 @@ def test_refusal_is_in_doubt_after_a_late_success(open_journal: Open, clock: Clo
 def test_error_for_a_step_says_how_to_read_it(j: Journal) -> None:
     j.step("k", lambda: 7)
 
-    with pytest.raises(EffectUnresolvedError, match="call step"):
+    with pytest.raises(EffectUnresolvedError, match=r"call j\.step"):
         j.result("k")
 
 

@@ -246,7 +246,7 @@ def test_step_in_front_of_a_generator_runs_once_it_follows_the_old_steps(generat
 
     assert generators.run("check", "charge", "mail")[0] == "orphaned"
     assert "no longer" not in str(generators.stop) + generators.problem().summary
-    assert "If you've added a step in front, yield it after the old steps" in str(generators.stop)
+    assert "If you've added an effect in front, yield it after the old ones" in str(generators.stop)
     assert generators.run("charge", "mail", "check") is None
     assert generators.done == once("check", "charge", "mail")
 

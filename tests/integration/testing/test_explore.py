@@ -280,7 +280,7 @@ def test_intents_that_depends_on_the_current_state_is_found() -> None:
         place(j)
         work(intents)
 
-    assert "the next step was 'The command confirm', but in a replay it is 'nothing more'" in report_of(
+    assert "the next item was 'The command confirm', but in a replay it is 'nothing more'" in report_of(
         scenario, state=ORDERS
     )
 
