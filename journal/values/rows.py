@@ -56,7 +56,7 @@ class LeftRow(msgspec.Struct, frozen=True):
             - `uncertain`: an effect may or may not have happened. Find out, and resolve it.
             - `parked`: an operator has set it aside. Dismiss it if it was done by hand, and otherwise retry it.
             - `stuck`: fix the cause in `error`, which can also be a pause or an unfinished restore.
-        key: The key of the effect that holds it up, if any.
+        key: The key of the effect that blocks it, if any.
         error: The last error, such as the provider's reason for a rejection. Secrets are masked as in the log.
         position: The position of the version that an operator would act on.
         needs_operator: Whether a person has to act, because no later run is expected to finish it.
