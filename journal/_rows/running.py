@@ -119,7 +119,7 @@ def _choose_retries(ctx: Context, name: str, reader: Reader) -> cursor_actions.C
     retries = [
         replace(parked[position], action="retry", at=ctx.now(), actor="run_rows", error=None)
         for position, event in resolutions.readable_events(reader, None, parked)
-        if not cursor_actions.is_hold(parked[position])
+        if not cursor_actions.is_set_aside(parked[position])
         and (event.sequence < reading.sequence(reader, event.stream) or is_retried(parked[position], reader))
     ]
     return (*retries, row) if retries and row else None

@@ -23,7 +23,7 @@ from journal._ops.reports.effect_states import GONE_ADVICE, state_of
 from journal._ops.reports.labels import read_event
 from journal._ops.reports.permanent_failures import ConsumedEvent, consumed_event, read_progress
 from journal._ops.reports.recognition import is_removal
-from journal._ops.reports.rows import describe_hold, find_held
+from journal._ops.reports.rows import describe_action, find_set_aside
 from journal._ops.reports.waiting import FailedRetries
 from journal.errors import NotPerformed
 from journal.values import Uncertain
@@ -136,13 +136,16 @@ class Forecast:
     def _for_row(self, event: ConsumedEvent, row_id: str, *, resend: bool) -> tuple[bool, str]:
         """Follow `RowGate`, which only lets a row's latest version send, unless an operator has stopped the row."""
         latest = max(reading.envelopes(self._store, row_id, 0), key=attrgetter("position"))
-        hold = find_held(self._indexes, event.consumer, row_id, latest.position + 1, self._store)
-        if hold and hold.action == "dismiss":
-            command = f"journal retry PATH {shell_word(event.consumer)} --stream={shell_word(row_id)} --resend"
-            return False, f"until you also retry its row with `{command}`, because the row was {describe_hold(hold)}"
-        if hold and not (resend and hold.position == event.position):
-            return False, f"until you also retry its row, which was {describe_hold(hold)}"
-        if_given = f"{_IF_GIVEN}. That overrides the park: the row was {describe_hold(hold)}" if hold else _IF_GIVEN
+        decision = find_set_aside(self._indexes, event.consumer, row_id, latest.position + 1, self._store)
+        if_given = _IF_GIVEN
+        if decision is not None:
+            stopped = describe_action(decision)
+            if decision.action == "dismiss":
+                command = f"journal retry PATH {shell_word(event.consumer)} --stream={shell_word(row_id)} --resend"
+                return False, f"until you also retry its row with `{command}`, because the row was {stopped}"
+            if not (resend and decision.position == event.position):
+                return False, f"until you also retry its row, which was {stopped}"
+            if_given += f". That overrides the park: the row was {stopped}"
         if not event.later_events:
             return (True, if_given) if resend or event.state in _PENDING else (False, "until you also retry its row")
         if is_removal(read_event(self._store, latest.position)):

@@ -19,7 +19,7 @@ from journal._ops.reports import leftovers, remedies
 from journal._ops.reports.causes import silent_owner
 from journal._ops.reports.cursor_facts import CursorFacts
 from journal._ops.reports.journal_problems.survey import omitted
-from journal._ops.reports.rows import describe_hold, describe_rows, find_held
+from journal._ops.reports.rows import describe_action, describe_rows, find_set_aside
 from journal.values.problems import Problem, Remedy
 from journal.values.rows import IN_DOUBT_WARNING, REMEDIES, LeftRow, RowState
 
@@ -88,11 +88,11 @@ def _table_row(row: LeftRow) -> dict[str, object]:
 def _offers(facts: CursorFacts, store: Store, row: LeftRow) -> Iterator[Remedy]:
     """Yield the commands for a row's remedy. Most remedies have none, because they are changes to the list itself."""
     indexes = facts.survey.indexes
-    hold = find_held(indexes, facts.name, row.id, row.position + 1, store) if row.id else None
+    decision = find_set_aside(indexes, facts.name, row.id, row.position + 1, store) if row.id else None
     if row.state == "parked":
         yield _to_dismiss(facts, row, "If {subject} was done by hand", "done by hand")
         purpose = "If {subject} wasn't done by hand, let the next run retry it"
-        purpose += f", although it was {describe_hold(hold)}" if hold else ""
+        purpose += f", although it was {describe_action(decision)}" if decision else ""
         yield from remedies.to_revive(store, indexes, facts.name, row.position, purpose)
         return
     state = None if row.key is None else ledger.read_effect(store, encode_key(row.key))
@@ -101,7 +101,7 @@ def _offers(facts: CursorFacts, store: Store, row: LeftRow) -> Iterator[Remedy]:
     if row.state == "uncertain":
         # The cursor has passed a continued effect, so a resolution alone would only park the row.
         yield from remedies.for_attempt(
-            store, indexes, state, may_resend=ledger.is_continued(state.record) and not hold
+            store, indexes, state, may_resend=ledger.is_continued(state.record) and not decision
         )
     elif state.record.phase is UNCERTAIN and state.record.stream_hash == digest(row.id.encode()):
         # Its outcome was recorded as unknown, so an edit can't take over its key.

@@ -15,7 +15,7 @@ from journal._base.primitives import holds
 from journal._base.primitives.rows import read_each
 from journal._base.storage import Reader, Store, read_restored
 from journal._engine.consumers.repairs import cursor_actions
-from journal._engine.consumers.repairs.cursor_actions import Indexes, is_hold
+from journal._engine.consumers.repairs.cursor_actions import Indexes, is_set_aside
 from journal._engine.effects import ledger
 from journal._engine.log import reading, streams
 from journal._ops import checks
@@ -78,19 +78,19 @@ def _describe(indexes: Indexes, name: str, item: Leftover, reader: Reader) -> Le
             return replace(row, state="changed", error="it was already sent with the data of an earlier version")
         if effect.record.phase is UNCERTAIN and effect.record.via is not VIA_RESOLVE and state != "parked":
             return replace(row, state="uncertain")
-    if item.state in ("conflict", WITHHELD) and (held := find_held(indexes, name, item.stream, item.position, reader)):
-        return replace(
-            row, state="parked", error=f"an earlier version was {describe_hold(held)}", position=held.position or 0
-        )
+    may_be_set_aside = item.state in ("conflict", WITHHELD)
+    if may_be_set_aside and (earlier := find_set_aside(indexes, name, item.stream, item.position, reader)):
+        error = f"an earlier version was {describe_action(earlier)}"
+        return replace(row, state="parked", error=error, position=earlier.position or 0)
     last = cursor_actions.read_last(reader, name, item.position, indexes) if state == "parked" else None
-    if last is not None and is_hold(last):
-        return replace(row, error=f"it was {describe_hold(last)}")
+    if last is not None and is_set_aside(last):
+        return replace(row, error=f"it was {describe_action(last)}")
     if last is not None and is_retried(last, reader):
         return replace(row, state="waiting", needs_operator=False)
     return replace(row, error=None) if state == "missing" else row
 
 
-def find_held(indexes: Indexes, name: str, row_id: str, before: int, reader: Reader) -> ActionRow | None:
+def find_set_aside(indexes: Indexes, name: str, row_id: str, before: int, reader: Reader) -> ActionRow | None:
     """Return the action with which an operator has parked or dismissed an earlier version of a row, if any."""
     index = cursor_actions.read_index(reader, name, indexes)
     if not index.numbers:
@@ -103,12 +103,13 @@ def find_held(indexes: Indexes, name: str, row_id: str, before: int, reader: Rea
                 return last
     earlier = (each.position for each in reading.envelopes(reader, row_id, 0) if each.position < before)
     lasts = cursor_actions.read_lasts(reader, name, earlier, index)
-    return next(filter(is_hold, lasts.values()), None)
+    return next(filter(is_set_aside, lasts.values()), None)
 
 
-def describe_hold(hold: ActionRow) -> str:
+def describe_action(action: ActionRow) -> str:
     """Say who has stopped a row, and why."""
-    return f"{'dismissed' if hold.action == 'dismiss' else 'parked'} by {hold.actor} with the reason {hold.reason!r}"
+    verb = "dismissed" if action.action == "dismiss" else "parked"
+    return f"{verb} by {action.actor} with the reason {action.reason!r}"
 
 
 def is_retried(last: ActionRow, reader: Reader) -> bool:
