@@ -34,8 +34,9 @@ UNWANTED_ADVICE: Final = (
 )
 REPEATED_ADVICE: Final = (
     "Each of the ten has failed permanently, or is uncertain. Check whether they have a common cause, such as an "
-    "outage or an expired API key. This alarm ends when the effect succeeds, for example for a test order. It also "
-    "ends when you resolve or dismiss the failures, unless on_permanent_failure has handled them."
+    "outage or an empty account. If you expected them, as when you retry declined cards, nothing is wrong. "
+    "This alarm ends when the effect succeeds, for example for a test order. It also ends when you resolve or dismiss "
+    "the failures, unless on_permanent_failure has handled them."
 )
 IN_DOUBT_ADVICE: Final = (
     "An earlier attempt may have succeeded before the effect failed for good. For example, a customer may have paid "
