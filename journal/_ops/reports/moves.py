@@ -37,6 +37,16 @@ def format_stream_change(change: StreamChange, *, is_resend: bool, out_of_order:
     return f"{outcome} Event types: {join_first(types, _TYPES_MAX)}."
 
 
+def why_not_dismissed(change: StreamChange) -> str:
+    """Say why a dismissal has left events out, and whether to try again."""
+    if change.in_doubt > change.running:
+        return f"An effect may have happened for {format_count(change.in_doubt, 'event')}."
+    cause = "The consumer has just worked on the stream. Try again."
+    if change.running:
+        cause = f"A call is running for {format_count(change.running, 'event')}. Try again once it has ended."
+    return f"{cause} If the consumer keeps retrying, pause it first."
+
+
 def _describe_outcome(change: StreamChange, *, is_resend: bool, out_of_order: bool) -> str:
     overtaken = (
         f"The consumer has already handled {format_count(change.handled_later, 'later event')} of the stream, "
@@ -47,9 +57,8 @@ def _describe_outcome(change: StreamChange, *, is_resend: bool, out_of_order: bo
 
     if change.left and not change.events and not is_resend:
         return (
-            "Nothing would be dismissed unless you force it (--force on the command line), because an effect may have "
-            f"happened for {format_count(change.in_doubt, 'event')}. "
-            f"Forcing it dismisses {format_count(change.left, 'event')}."
+            "Nothing would be dismissed unless you force it (--force on the command line). "
+            f"{why_not_dismissed(change)} Forcing it dismisses {format_count(change.left, 'event')}."
         )
 
     events = format_count(change.events, "event")
