@@ -30,6 +30,13 @@ pay = journal.Intent("pay", lambda: os._exit(9), idempotent="forever")
 with j.consumer("payouts", intents=lambda _: [pay], start="beginning", concurrency=int(sys.argv[3])) as done:
     done.result()
 """
+KILLED_DURING_A_STEP = """
+import os, sys
+import journal
+
+orders = journal.Saga("order", int, [journal.Step("charge", lambda _: os._exit(9), undo=None, reconcile=lambda _: 1)])
+orders.run(journal.open(sys.argv[1], create=True, state=orders.reducer), "1", 100)
+"""
 
 
 @pytest.fixture(params=["lmdb", "postgres"])
@@ -89,6 +96,39 @@ def test_killed_container_is_stuck_although_its_effect_may_still_be_running(
     wait_for_row(postgres_url, "SELECT 1 FROM owners WHERE status = 'silent'")  # So does the start of the server.
 
     assert summary(postgres_url) == (1, STUCK)
+
+
+@pytest.mark.parametrize("concurrency", [1, 4])
+def test_parking_the_last_event_of_a_dead_worker_keeps_the_alarm_until_a_worker_has_run(
+    location: Any, concurrency: int
+) -> None:
+    kill_worker(location, minutes_ago=20, concurrency=concurrency)
+    clock = ManualClock(datetime.now(UTC))
+    with journal.open(location, clock=clock) as j:
+        j.admin.park_event("payouts", 1, force=True, actor="eve", reason="crashes")
+        assert "unattended" in [each.reason for each in j.admin.status().problems]
+
+        clock.advance(1)
+        with j.consumer("payouts", intents=lambda _: []):
+            wait_until(lambda: j.admin.consumers()[0].is_running)
+        clock.advance(3_600)
+        assert "unattended" not in [each.reason for each in j.admin.status().problems]
+
+
+@pytest.mark.parametrize("concurrency", [1, 4])
+def test_parking_the_last_event_of_a_stopped_worker_keeps_the_alarm(location: Any, concurrency: int) -> None:
+    clock = ManualClock()
+    pay = Intent("pay", Stub(NotPerformed("the bank is closed")), idempotent="forever")
+    options = {"start": "beginning", "retry": Retry(initial=60), "concurrency": concurrency}
+    with journal.open(location, create=True, clock=clock) as j:
+        j.append("ann", "withdrawn", op_id="withdraw")
+        with j.consumer("payouts", intents=lambda _: [pay], **options):
+            wait_until(lambda: j.admin.consumers()[0].error)
+        clock.advance(3_600)
+
+        j.admin.park_event("payouts", 1, actor="eve", reason="blocks later events")
+
+        assert [each.reason for each in j.admin.status().problems if each.needs_operator] == ["unattended"]
 
 
 def test_worker_that_has_stopped_during_a_backoff_is_not_merely_delayed(location: Any) -> None:
@@ -157,3 +197,15 @@ def test_enqueued_event_may_wait_for_a_reader_that_needs_no_process(postgres_url
         clock.advance(23 * 3_600)
 
         assert not j.admin.status().needs_operator
+
+
+def test_step_that_was_killed_in_run_is_left_to_the_worker_for_an_hour(location: Any) -> None:
+    assert subprocess.run([sys.executable, "-c", KILLED_DURING_A_STEP, str(location)], check=False).returncode == 9
+    clock = ManualClock(datetime.now(UTC))
+    with journal.open(location, clock=clock) as j:
+        wait_until(lambda: not j.admin.describe_effect(("order/1", "step", "charge")).worker)
+        assert (j.admin.attention(), j.admin.status().needs_operator) == ([], False)
+        assert j.admin.describe_effect(("order/1", "step", "charge")).is_waiting
+
+        clock.advance(3_600)
+        assert len(j.admin.attention()) == 1
