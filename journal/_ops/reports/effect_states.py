@@ -29,8 +29,8 @@ ADVICE: Final = {
     "If no call will follow, check the provider and resolve the effect.",
     "uncertain": "Check with the provider whether the effect happened. "
     "Recording the wrong outcome will duplicate or lose the effect.",
-    "undetermined": "An operator has recorded that the outcome cannot be determined. The effect is not sent again, "
-    "and you don't need to do anything. If you learn the outcome later, you can still record it.",
+    "undetermined": "An operator has recorded that the outcome cannot be determined. The effect is not sent again. "
+    "If you learn the outcome later, you can still record it.",
     "failed": "The last attempt failed, and the next call with this key tries again. "
     "If it keeps failing, fix the cause. "
     "If no call will follow, resolve the effect.",

@@ -10,6 +10,7 @@ import pytest
 
 import journal
 from journal import Committed, Intent, Journal, NotPerformed, Retry
+from journal.values.rows import REMEDIES
 from tests.integration.ui.support import mounted
 from tests.support.cli import run
 from tests.support.threads import wait_until
@@ -125,3 +126,20 @@ def test_queued_retry_waits_for_a_failed_one(j: Journal) -> None:
     j.recover("mails", intents=mails)
 
     assert "is blocked at the failed retry at position 1" in notes(j, "ann")["bad-2"]
+
+
+def test_each_row_shows_its_own_problem_and_waits_for_no_other_row(j: Journal) -> None:
+    def payouts(row: Any) -> list[Intent]:
+        def pay() -> None:
+            if row.id == "ann":
+                raise NotPerformed("the bank is down")
+
+        return [Intent(("pay", row.id), pay, request=row.data, idempotent=False)]
+
+    for cents in (100, 900):
+        report = j.run_rows("payouts", {"ann": 100, "bob": cents}, intents=payouts, max_sleep=0)
+    assert [each.state for each in report.left] == ["changed", "waiting"]
+
+    for row in report.left:
+        [note] = notes(j, row.id).values()
+        assert note == f"List payouts hasn't finished this version. {REMEDIES[row.state]}."

@@ -115,7 +115,8 @@ def test_outage_of_four_minutes_has_no_advice_to_touch_single_effects(
         expect(card).not_to_contain_text("fix the cause", ignore_case=True)
 
         card.get_by_role("link", name="payments").first.click()
-        expect(page.locator("#heading")).to_contain_text("You needn't do anything about this effect")
+        expect(page.locator("#heading")).to_contain_text("keeps failing, so someone has to fix it")
+        expect(page.locator("#heading")).to_contain_text("Its consumer will return to this effect")
         expect(page.locator("#heading")).not_to_contain_text("resolve")
         expect(page.get_by_role("button", name="Record outcome")).to_be_hidden()
 
