@@ -33,7 +33,16 @@ from journal._engine.consumers.repairs import cursor_actions, resolutions
 from journal._engine.effects.after_restore import logged_effects
 from journal._engine.effects.after_restore.rules import DOUBTS
 from journal._engine.effects.clearing import IS_HANDLED, reject_in_flight
-from journal._engine.effects.ledger import advance, follow, is_found, is_handled, read_state, record_of
+from journal._engine.effects.ledger import (
+    advance,
+    follow,
+    is_found,
+    is_handled,
+    is_permanent,
+    may_have_happened,
+    read_state,
+    record_of,
+)
 from journal._engine.effects.protocol import running_owner
 from journal._engine.effects.reading import read_events, read_late_events
 from journal._ops import checks
@@ -96,6 +105,8 @@ def _plan(
     record = record_of(state)
     if state is None or record is None:
         raise EffectConflictError(key, "it has no record to resolve. Check the key")
+    if phase is ACCEPTED and (yield from Read(partial(_has_only_failed_again, state, expected_position))):
+        expected_position = state.position
     _check_resolvable(key, state.record, record, expected_position, phase)
     if outcome == "as-found":
         if not is_found(state.record):
@@ -125,6 +136,31 @@ def _plan(
     if record.phase == "accepted":
         return Decision(partial(_if_correctable, key, state, decision))
     return decision
+
+
+def _has_only_failed_again(state: StoredRow[StoredEffectEvent], seen_at: int, reader: Reader) -> bool:
+    """Return whether an operator has seen a certain failure, and only retries that certainly failed have followed it.
+
+    The operator's result then still applies. Check each record, because the last one doesn't show a doubt that a lookup
+    has ended, or another operator's resolution.
+    """
+    if seen_at >= state.position or not _has_certainly_failed(state.record):
+        return False
+    history = {row.position: row.record for row in read_events(reader, state)}
+    seen = history.get(seen_at)
+    if seen is None or not _has_certainly_failed(seen):
+        return False
+    return all(
+        (entry.phase is INTENT or (entry.via is VIA_RUN and _has_certainly_failed(entry)))
+        and (entry.request, entry.event_position) == (seen.request, seen.event_position)
+        for position, entry in history.items()
+        if position > seen_at
+    )
+
+
+def _has_certainly_failed(entry: StoredEffectEvent) -> bool:
+    """Return whether an effect hasn't happened, and will be retried."""
+    return not may_have_happened(entry) and not is_permanent(entry)
 
 
 def _check_resolvable(

@@ -1,16 +1,19 @@
 """An operator finds sagas and decides about them with only the pages."""
 
 import html
+import json
 import re
 
 import pytest
 from playwright.sync_api import expect
 
 import journal
-from journal import NotPerformed
-from tests.integration.ui.support import mounted
+from journal import NotPerformed, Saga, Step, Uncertain, Undo
+from tests.integration.ui.support import mounted, remedy
 from tests.support.open_orders import BASKET, OpenOrders
+from tests.support.operators import BY
 from tests.support.postgres import connect
+from tests.support.threads import wait_until
 
 
 @pytest.fixture
@@ -73,6 +76,72 @@ def test_operator_answers_cancels_and_abandons_orders(page, shop):
 
     assert shop.statuses == {"30": "done", "17": "abandoned", "9": "undone", "4": "running"}
     assert sorted(shop.calls[3:]) == ["refund 9", "ship 30 by phone"]
+
+
+class Declined(Exception):
+    pass
+
+
+REFUND = ("order/1", "undo", "charge")
+
+
+def with_refund(error):
+    """Return a saga that has to be undone, and whose refund raises an error."""
+
+    def refund(*_):
+        raise error
+
+    def ship(_):
+        raise Declined("out of stock")
+
+    steps = [Step("charge", lambda _: "ch_1", undo=Undo(refund)), Step("ship", ship, undo="impossible")]
+    return Saga("order", int, steps, permanent=Declined)
+
+
+@pytest.mark.needs("chromium")
+def test_refund_is_recorded_as_done_although_it_was_retried_while_the_form_was_open(page, new_journal_location):
+    orders = with_refund(Declined("card closed"))
+
+    def declines():
+        return sum(each.reason == "declined" for each in j.store.history(REFUND))
+
+    with (
+        journal.open(new_journal_location(), create=True, state=orders.reducer) as j,
+        mounted(j, allow_writes=True) as client,
+        orders.consumer(j),
+    ):
+        orders.start(j, "1", 100)
+        wait_until(lambda: j.admin.status().needs_operator)
+        page.goto(str(client.base_url))
+        remedy(page, "resolve").get_by_role("button", name="Record as done").click()
+        page.get_by_label("Receipt or result").fill("receipt 47")
+        page.get_by_role("textbox", name="Reason").fill("refunded by transfer")
+
+        j.admin.retry_consumer("order", **BY)
+        wait_until(lambda: declines() == 2)
+        expect(page.locator("#actions .stale")).to_contain_text("you can still record that it happened")
+        with page.expect_navigation():
+            page.get_by_role("button", name="Record outcome").click()
+
+        wait_until(lambda: orders.get(j, "1").status == "undone")
+        assert (j.result(REFUND), declines()) == ("receipt 47", 2)
+
+
+def test_page_of_a_refund_whose_outcome_stays_unknown_asks_for_action(new_journal_location):
+    orders = with_refund(TimeoutError())
+    with journal.open(new_journal_location(), create=True, state=orders.reducer, grace=0) as j, mounted(j) as client:
+        orders.start(j, "1", 100)
+        for _ in range(2):
+            orders.recover(j, max_sleep=0)
+        j.admin.resolve(REFUND, Uncertain(), **BY)
+        orders.recover(j, max_sleep=0)
+        [problem] = [each for each in j.admin.status().problems if each.needs_operator]
+
+        effect = html.unescape(client.get("effect", params={"key": json.dumps(REFUND)}).text)
+        stream = html.unescape(client.get("stream", params={"name": "order/1"}).text)
+
+    assert f"Action required: {problem.summary}" in re.sub("<.*?>", "", effect)
+    assert "need to do anything" not in effect + stream
 
 
 def test_list_has_further_pages_and_no_input(shop, monkeypatch):
