@@ -432,7 +432,7 @@ def test_failed_retry_holds_up_only_the_retries_of_its_own_stream(tenants: Tenan
 
     assert [each.waits_for for each in status.parked] == [None, None, tenants.at["ann-1"]]
     assert (status.op_id, status.is_stuck, status.waiting[0].retry_at) == ("ann-1", True, None)
-    assert "Retry or dismiss it" in str(status.advice)
+    assert "retry it.\nIf it's no longer needed, dismiss it." in str(status.advice)
 
 
 @pytest.mark.invalid_input

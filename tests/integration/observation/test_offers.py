@@ -55,7 +55,7 @@ def test_each_dismissal_names_its_stream_and_the_effect_that_it_drops(payouts):
 
     dismissals = {each.subject: each.purpose for each in payouts.offers("dismiss_event")}
 
-    assert dismissals["event 'may' in stream 'ann'"].endswith("starting with pay. Recorded as done: nothing")
+    assert dismissals["event 'may' in stream 'ann'"].endswith("starting with pay. No effect is recorded as done")
     assert dismissals["event 'may' in stream 'bob'"].endswith("starting with mail. Recorded as done: pay")
     assert all(subject in purpose and "drops" in purpose for subject, purpose in dismissals.items())
 
@@ -69,7 +69,7 @@ def test_retry_of_a_parked_event_names_its_next_effect_only_if_that_is_recorded(
     assert [each.purpose for each in payouts.offers("retry_consumer")] == [
         (
             "To retry event 'may' in stream 'ann'. A retry runs its remaining effects, starting with pay. "
-            "Recorded as done: nothing"
+            "No effect is recorded as done"
         ),
         (
             "To retry event 'may' in stream 'bob'. A retry runs its remaining effects, if it has any. "
