@@ -11,6 +11,8 @@ from typing import Final, NamedTuple
 FAILED: Final = "failed"
 UNRESOLVED: Final = "unresolved"
 ORPHANED: Final = "orphaned"
+ERROR: Final = "error"
+"""An ordinary exception outside an effect. A `ConsumerFailure` has `None` instead."""
 DECLINED: Final = "declined"
 """The provider has declined an effect that has to be retried, such as a saga's undo."""
 NEEDS_OUTCOME: Final = "needs-outcome"
@@ -44,7 +46,7 @@ class CauseRule(NamedTuple):
         can_hurry: Whether to offer a retry now.
         can_park: Whether to offer to set the event aside.
         stores_error: Whether the failure has the error, because the effect's record doesn't.
-        reaches_effect: Whether the next try gets as far as looking the effect up or sending it.
+        reaches_effect: Whether the next try is known to get as far as looking the effect up or sending it.
     """
 
     obstacle: str
@@ -64,8 +66,8 @@ _RULES: Final = {
     DECLINED: CauseRule("a declined effect", needs_operator=True),
     "uncertain": CauseRule("an uncertain effect", can_hurry=False),
     NEEDS_OUTCOME: CauseRule("an uncertain effect", "uncertain", can_hurry=False),
-    "error": CauseRule("an error"),
-    NEEDS_HANDLER: CauseRule("an error", "error"),
+    ERROR: CauseRule("an error", reaches_effect=False),
+    NEEDS_HANDLER: CauseRule("an error", ERROR, reaches_effect=False),
     "conflict": CauseRule(_CONFLICT, reaches_effect=False),
     REFUSED_CORRECTION: CauseRule(_CONFLICT, "conflict", stores_error=True, reaches_effect=False),
     KEY_OF_OTHER: CauseRule(_CONFLICT, "conflict", needs_operator=True, reaches_effect=False),

@@ -1,6 +1,7 @@
 """Whether an effect will be sent after an operator resolves it. The commands and the pages both show these words.
 
-This describes what `resolutions.tell_consumer` does, so it must change with it.
+This describes what `resolutions.tell_consumer` does, so it must change with it. It assumes that the application's
+code still makes the intents that it made at the last attempt.
 """
 
 from __future__ import annotations

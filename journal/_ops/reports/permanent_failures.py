@@ -169,8 +169,11 @@ def _consumed_event(reader: storage.Reader, key: Key, indexes: cursor_actions.In
     last = cursor_actions.read_last(reader, name, position, indexes)
     # A failure without a position is that of the cursor's next event, which a parked one is not.
     if failure is not None and (failure.position or progress == "unread"):
-        return _with_stop(consumed, failure.reason or "error", is_here=failure.key == state.record.key)
-    return consumed if last is None else _with_stop(consumed, last.cause, is_here=last.key == state.record.key)
+        return _with_stop(consumed, failure.reason or stop_causes.ERROR, is_here=failure.key == state.record.key)
+    if progress == "unread":
+        return consumed
+    is_here = last is None or last.key == state.record.key
+    return _with_stop(consumed, resolutions.last_cause(last, state.record), is_here=is_here)
 
 
 def _with_stop(event: ConsumedEvent, cause: str | None, *, is_here: bool) -> ConsumedEvent:

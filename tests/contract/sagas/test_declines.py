@@ -225,3 +225,13 @@ def test_refund_whose_decline_a_restore_has_lost_is_only_sent_after_a_lookup(sho
 
     assert orders.j.get_effect(REFUND).phase == ("accepted" if has_lookup else "uncertain")
     assert shop.done.count("refund") == has_lookup
+
+
+def test_decline_stays_one_when_a_cron_job_recovers_during_its_delay(shop, attempts):
+    orders = release(shop)
+    orders.start("1", Order())
+
+    for _ in range(3):
+        orders.j.recover("order", intents=orders.saga.intents(orders.j))
+
+    assert (status_of(orders).reason, status_of(orders).is_stuck, len(attempts)) == ("declined", True, 1)
