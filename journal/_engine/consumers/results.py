@@ -15,6 +15,7 @@ from journal._engine.effects.after_restore import logged_effects
 from journal._engine.effects.reading import read_late_events
 from journal._engine.effects.results import load_result
 from journal._engine.effects.steps import step_row_keys
+from journal._engine.log import open_streams
 from journal.errors import CorruptRecordError, EffectUnresolvedError, Key
 
 _IS_STEP: Final = "this is the key of a j.step. To get its recorded result, call j.step() with the same key."
@@ -26,6 +27,10 @@ _IS_UNKNOWN: Final = (
 _IS_UNFINISHED: Final = (
     "it has no result, and may have happened or may still happen. Let it finish, or resolve it. "
     "If it has not happened and never should, dismiss its own event and resolve it as not performed"
+)
+_IS_UNFINISHED_IN_SAGA: Final = (
+    "it has no result, and may have happened or may still happen. Let it finish, or resolve it. "
+    "If its own event is parked, retry that event, which doesn't send the effect if the saga was cancelled"
 )
 _IS_IN_DOUBT: Final = (
     "it failed, but another attempt may have succeeded. Check the provider's records, and resolve it. "
@@ -57,7 +62,10 @@ def _read_accepted(ctx: Context, key: Key, encoded_key: bytes, reader: Reader) -
     record, error = ledger.record_of(state), state.record.error
     is_final = ledger.is_permanent(state.record) or _is_dismissed(ctx, reader, state)
     if not is_final:  # A retry can follow any other failure, even an operator's.
-        raise EffectUnresolvedError(key, "no-result", record, error, _IS_UNFINISHED)
+        stream = open_streams.stream_in_key(encoded_key)
+        is_open = stream is not None and open_streams.read(reader, stream) is not None  # It refuses a dismissal.
+        advice = _IS_UNFINISHED_IN_SAGA if is_open else _IS_UNFINISHED
+        raise EffectUnresolvedError(key, "no-result", record, error, advice)
     restore = read_restored(reader)
     # An operator may have resent the effect successfully after the backup was taken. Until the restore is confirmed we
     # can't tell, and reporting the old failure could make the caller compensate for an effect that has happened.

@@ -13,17 +13,19 @@ from typing import Final
 import msgspec
 
 from journal._base import storage
+from journal._base.codec.keys import encode_key
 from journal._base.codec.text import shell_word
 from journal._base.format import stop_causes
 from journal._base.format.records import UNWANTED
 from journal._engine.consumers.repairs import cursor_actions
+from journal._engine.effects import ledger
 from journal._engine.effects.after_restore import logged_effects
 from journal._engine.log import reading
 from journal._engine.log.cursors import read_row
 from journal._ops.reports.effect_states import GONE_ADVICE, state_of
 from journal._ops.reports.labels import read_event
 from journal._ops.reports.permanent_failures import ConsumedEvent, consumed_event, read_progress
-from journal._ops.reports.recognition import is_removal
+from journal._ops.reports.recognition import find_saga_stop, is_removal, saga_action
 from journal._ops.reports.rows import describe_action, find_set_aside
 from journal._ops.reports.waiting import FailedRetries
 from journal.errors import NotPerformed
@@ -42,6 +44,7 @@ _UNDETERMINED_ROW: Final = (
 _MAY_NEED_OUTCOME: Final = "Its event goes on, unless the effect has an on_permanent_failure or belongs to a saga."
 _CONDITION_NOTICE: Final = "If its give_up_if is still true then, it gives up again instead."
 _DUPLICATE_WARNING: Final = "If it did happen, or its request is still on its way, it will happen twice."
+_STAYS_WARNING: Final = "If it did happen, nothing will undo it."
 _LOGGED_WARNING: Final = "The old logs show that it SUCCEEDED. Unless that was undone, it will happen twice."
 
 
@@ -90,6 +93,8 @@ class Forecast:
         if not isinstance(outcome, NotPerformed):
             return self._without_sending(effect, is_unknown=isinstance(outcome, Uncertain))
 
+        if stop := self.saga_stop(effect):
+            return Consequence(f"It will not be sent, because its saga was {stop}.", warnings=(_STAYS_WARNING,))
         event = consumed_event(self._store, effect.record.key, self._indexes)
         if event is None and effect.blocks_event:
             is_sent, when = True, "by the next recover() that starts before its event, so do not compact that event"
@@ -100,7 +105,7 @@ class Forecast:
         elif event.is_row and (event.later_events or event.cause != stop_causes.ORPHANED):
             is_sent, when = self._for_row(event, effect.stream or "", resend=resend)
         elif event.cause == stop_causes.ORPHANED:
-            is_sent, when = False, "unless your code returns its key again, but a new key that replaces it can be"
+            is_sent, when = False, "unless your code returns its key again. Its event may stay blocked until then"
         else:
             is_sent, when = self._for_consumer(event, effect.stream, resend=resend)
         summary = f"It {'will' if is_sent else 'will not'} be sent {when}."
@@ -108,6 +113,12 @@ class Forecast:
         if is_sent and event is not None and event.obstacle and not (event.is_row and event.later_events):
             summary = f"It can be sent {when}, unless its event is still blocked by {event.obstacle}."
         return Consequence(summary, is_sent, self._warnings(effect, event))
+
+    def saga_stop(self, effect: EffectDetail) -> str | None:
+        """Return the result of `find_saga_stop` for an effect."""
+        key = effect.record.key
+        state = ledger.read_effect(self._store, encode_key(key)) if saga_action(key, None) else None
+        return state and find_saga_stop(self._store, state.record)
 
     def _without_sending(self, effect: EffectDetail, *, is_unknown: bool) -> Consequence:
         """Return what follows if an operator records that an effect has happened, or that its outcome is unknown."""
@@ -124,7 +135,7 @@ class Forecast:
             warning = _MAY_NEED_OUTCOME
         if warning:
             return Consequence("It will not be sent.", warnings=(warning,))
-        return Consequence("It will not be sent.", unblocks=effect.blocks_event)
+        return Consequence("It will not be sent.", unblocks=effect.blocks_event and not self.saga_stop(effect))
 
     def _warnings(self, effect: EffectDetail, event: ConsumedEvent | None) -> tuple[str, ...]:
         """Return the risks of recording that an effect didn't happen."""

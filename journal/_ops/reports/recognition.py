@@ -1,7 +1,7 @@
 """What kind of thing an event or a key is. No other report may tell a saga or a list's row from ordinary events.
 
-A report runs without the application's code, so it goes by the tags and IDs that those layers store. That's enough to
-choose a label. What an action will do has to come from a stored fact, such as `needs_outcome` or a cursor's kind.
+A report runs without the application's code, so it goes by the tags and IDs that those layers store. A key's form alone
+may choose a label, but never a forecast, because the application can spell its own keys in the same way.
 """
 
 from __future__ import annotations
@@ -11,9 +11,12 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
+from journal._base.codec.keys import decode_key
 from journal._base.codec.names import CLASS_FIELD
 from journal._base.codec.text import truncate
-from journal._base.format.records import OperationRecord
+from journal._base.format.records import OperationRecord, StoredEffectEvent
+from journal._base.storage import Reader
+from journal._engine.log import reading
 from journal.errors import StoredKey
 from journal.values import Committed
 
@@ -62,16 +65,17 @@ def type_of(event: OperationRecord) -> str | None:
     words = _WORDS.fullmatch(event.payload)
     if words and has_generated_id(event):
         return words[1].decode()
-    return _saga_type(event) or stored_name(event.payload)
+    kind = _saga_kind(event)  # The class of a saga's events is the same for all kinds.
+    return f"{event.stream.partition('/')[0]} {kind}" if kind else stored_name(event.payload)
 
 
 def has_generated_id(event: OperationRecord) -> bool:
     """Return whether an event's ID is one that means nothing to a reader, such as a UUID or that of a saga's event."""
-    return _GENERATED_ID.search(event.op_id) is not None or _saga_type(event) is not None
+    return _GENERATED_ID.search(event.op_id) is not None or _saga_kind(event) is not None
 
 
-def _saga_type(event: OperationRecord) -> str | None:
-    """Return a name such as "order undone" for a saga's event. Its class is the same for all kinds."""
+def _saga_kind(event: OperationRecord) -> str | None:
+    """Return the kind of a saga's event, such as "started" or "undone", or `None` for any other event."""
     saga, slash, _ = event.stream.partition("/")
     if not slash:
         return None
@@ -79,14 +83,14 @@ def _saga_type(event: OperationRecord) -> str | None:
         tag = msgspec.json.decode(event.payload, type=_SagaTag)
     except msgspec.DecodeError:
         return None
-    return f"{saga} {tag.kind}" if tag.type in ("saga", f"{saga} started") else None
+    return tag.kind if tag.type in ("saga", f"{saga} started") else None
 
 
 def work_of(event: OperationRecord) -> Work | None:
     """Return whether an event is a version of a row, whose ID is its stream, or belongs to a saga."""
     if _ROW_VERSION.fullmatch(event.op_id):
         return "row"
-    return "saga" if _saga_type(event) else None
+    return "saga" if _saga_kind(event) else None
 
 
 def is_removal(event: OperationRecord | None) -> bool:
@@ -109,3 +113,17 @@ def saga_action(key: StoredKey, event: OperationRecord | None) -> SagaAction | N
         case (str(stream), "undo", str(step), *name) if "/" in stream:
             return SagaAction(step, str(name[0]) if name else "")
     return None
+
+
+def find_saga_stop(reader: Reader, entry: StoredEffectEvent) -> str | None:
+    """Return "cancelled" or "abandoned" if that has happened to an effect's saga, and keeps it from starting again."""
+    key = decode_key(entry.key)
+    action = saga_action(key, None)
+    if action is None or not entry.event_position:
+        return None
+    # A notification follows the cancellation, so only a later one counts. An undo is what a cancellation asks for.
+    kinds = ("abandoned", "cancelled") if action.undo is None else ("abandoned",)
+    later = [each.position for each in reading.envelopes(reader, str(key[0]), entry.event_position)]
+    events = (row.record for _, row in reading.records_at(reader, later))
+    found = {_saga_kind(each) for each in events if isinstance(each, OperationRecord)}
+    return next((kind for kind in kinds if kind in found), None)
