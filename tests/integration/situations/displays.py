@@ -106,7 +106,7 @@ def _apply(service: Service, remedy: Remedy) -> None:
     assert method(**arguments) is not False, remedy
 
 
-def _invoke(service: Service, *arguments: str) -> Result:
+def invoke(service: Service, *arguments: str) -> Result:
     """Run a command on the service's own handle, because a process can open a journal only once."""
     shared = SimpleNamespace(open=lambda *_, **__: contextlib.nullcontext(service.j))
     with mock.patch("journal.cli.opening.journal", shared):
@@ -120,7 +120,7 @@ def _paste(service: Service, command: str) -> str:
         for word in shlex.split(os.path.expandvars(command))[1:]
         for each in (Path().glob(word) if "*" in word else [word])
     ]
-    result = _invoke(service, *words)
+    result = invoke(service, *words)
     # These queries exit with 1 if they have found something that needs an operator.
     has_findings = result.exit_code == 1 and words[:2] == ["store", "outbox"]
     assert result.exit_code == 0 or has_findings, f"{command}\n{result.output}"
@@ -134,7 +134,7 @@ def command_line_offer(service: Service, remedy: Remedy) -> Offer:
 
 
 def _status(service: Service, stream: str | None, *options: str) -> Result:
-    return _invoke(service, "status", str(service.location), *([f"--stream={stream}"] if stream else []), *options)
+    return invoke(service, "status", str(service.location), *([f"--stream={stream}"] if stream else []), *options)
 
 
 def _printed_offers(service: Service, output: str) -> list[Offer]:
