@@ -1,9 +1,12 @@
 """A saga of orders, whose provider keeps books and can be made to fail."""
 
+import threading
 from datetime import timedelta
 from functools import partial
 
+import journal
 from journal import NotPerformed, Saga, Step, Undo, Wait
+from journal.testing import ManualClock
 
 STREAM = "order/7"
 ORDER = {"customer": "ann"}
@@ -64,3 +67,18 @@ class Provider:
             on_done=Step("thank", request("thank")),
             on_undone=Step("apologize", request("apologize")),
         )
+
+
+def run_until_reserving(location):
+    """Call `Saga.run` in a thread, and return during its first step, which hangs until the process is killed."""
+    provider, is_reserving = Provider(), threading.Event()
+
+    def hang(*_):
+        is_reserving.set()
+        threading.Event().wait()
+
+    provider.send = hang
+    saga = provider.saga()
+    j = journal.open(location, state=saga.reducer, clock=ManualClock(), grace=0)
+    threading.Thread(target=saga.run, args=(j, "7", ORDER), daemon=True).start()
+    assert is_reserving.wait(60)

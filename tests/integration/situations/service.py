@@ -19,6 +19,7 @@ from journal._engine.log.cursors import read_row
 from journal.testing import ManualClock
 from recovery.scheduling.breaker import Breaker
 from tests.integration.situations import troubles
+from tests.integration.situations.bank import DecliningBank
 from tests.integration.situations.browser import Browser
 from tests.integration.situations.troubles import HOUR, Trouble
 from tests.support import postgres, rows
@@ -231,9 +232,9 @@ class Service:
 
         wait_until(is_queued)
 
-    def run_saga(self, saga: journal.Saga) -> None:
-        """Start a saga, and its worker, and wait until that has saved a failure."""
-        self.reopen(state=saga.reducer)
+    def run_saga(self, saga: journal.Saga, **options: Any) -> None:
+        """Start a saga, and its worker, and wait until that has saved a failure. `options` are those of `open`."""
+        self.reopen(state=saga.reducer, **options)
         saga.start(self.j, "7", {"customer": "ann"})
         self._worker = contextlib.ExitStack()
         self._worker.enter_context(saga.consumer(self.j, retry=Retry(stuck_after=1, initial=HOUR)))
@@ -245,6 +246,14 @@ class Service:
             )
 
         wait_until(has_failed)
+
+    def refund_at_declining_bank(self) -> None:
+        """Run a saga until a bank on this machine has declined its refund over HTTP."""
+        resources = contextlib.ExitStack()
+        try:
+            self.run_saga(resources.enter_context(DecliningBank.open()).saga)
+        finally:
+            self._calls.push(resources)  # Not earlier, because `run_saga` reopens the service.
 
     def put_off_probes(self) -> None:
         """Keep an open circuit from trying further events, which it does by the real time."""

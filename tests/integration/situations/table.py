@@ -11,6 +11,7 @@ from typing import Any, Literal
 from journal import Committed, Intent, Retry
 from journal.values.rows import REMEDIES
 from tests.integration.situations import lists, troubles as t
+from tests.integration.situations.bank import OF_OUTAGES
 from tests.integration.situations.orders import Provider
 from tests.integration.situations.service import (
     CONCURRENT,
@@ -444,16 +445,53 @@ def rows() -> Iterator[Situation]:
     yield row("twelve leftover rows", steps=[lists.leave_twelve], causes=causes, who="operator")
 
 
+def refund_beside_other_events(service: Service) -> None:
+    saga = Provider(ship="declined", refund="declined").saga()
+    service.run_saga(saga, events=saga.reducer.events | dict)
+
+
+def kill_inside_run(service: Service) -> None:
+    """Let another process die in `Saga.run`, during a step that has a lookup."""
+    service.close()
+    with contextlib.closing(Interpreter()) as process:
+        process.run("from tests.integration.situations.orders import run_until_reserving")
+        process.run(f"run_until_reserving({str(service.location)!r})")
+    service.open()
+
+
 def sagas() -> Iterator[Situation]:
     row = partial(Situation, runner=CONCURRENT, who="operator")
     declined = [lambda service: service.run_saga(Provider(ship="declined", refund="declined").saga())]
-    refund = Cause("failed", error="no refund", consumer="order")
+    refund = Cause("declined", error="no refund", consumer="order")
     yield row("a declined refund", steps=declined, causes=[refund], offers=("resolve",))
     dead = [*declined, STOP, AFTER_THE_BACKOFF]
     yield row(
         "a declined refund and no process",
         steps=dead,
         causes=[refund, Cause("unattended", consumer="order")],
+        has_one_due_event=True,
+    )
+
+    row = partial(row, stores=BOTH_STORES)
+    yield row(
+        "a declined refund beside other event types",
+        steps=[refund_beside_other_events],
+        causes=[refund],
+        offers=("resolve",),
+        never_says=("SagaEvent",),
+    )
+    yield row(
+        "a refund that a bank declines over HTTP",
+        steps=[step("refund_at_declining_bank")],
+        causes=[Cause("declined", error="402", consumer="order")],
+        offers=("resolve",),
+        never_says=OF_OUTAGES,
+    )
+    yield row(
+        "a saga that was killed inside run",
+        steps=[kill_inside_run, SIX_MINUTES],
+        causes=[Cause("unattended", consumer="order")],
+        withholds=("resolve", "resolve_group"),
         has_one_due_event=True,
     )
 
