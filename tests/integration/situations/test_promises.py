@@ -27,10 +27,10 @@ NIGHTLY = pytest.mark.slow(nightly=True)
 FORKS = pytest.mark.not_on("win32", reason="the program runs in a forked process")
 
 
-def each_case(quick):
+def each_case(quick, scenes=SCENES):
     """Parametrize a test with every scene that can be staged. Only the `quick` ones run on every change."""
     cases = []
-    for case in itertools.product(SCENES, RUNNERS, SET_ASIDE):
+    for case in itertools.product(scenes, RUNNERS, SET_ASIDE):
         name, *rest = case
         if SCENES[name].is_killed and rest != ["cron", "blocking"]:  # Nothing has run since.
             continue
@@ -142,9 +142,11 @@ def stage_with_earlier_release(tmp_path_factory):
 
 
 QUICK_UPGRADES = (("uncertain step", "cron", "blocking"), ("orphan", "cron", "parked"))
+EARLIER_SCENES = [name for name in SCENES if not name.startswith("declined refund")]
+"""That release stored a decline like any other failure, so only the next attempt can tell them apart."""
 
 
 @pytest.mark.needs("git history")
-@each_case(QUICK_UPGRADES)
+@each_case(QUICK_UPGRADES, EARLIER_SCENES)
 def test_records_of_an_earlier_release_get_no_false_promise(open_program, stage_with_earlier_release):
     check_promises(partial(open_program, stage_with_earlier_release))
