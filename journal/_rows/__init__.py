@@ -2,8 +2,11 @@
 
 Each row is a stream, and each of its versions is an event.
 
-    running    the two calls
-    gate       decides which version may start an effect
-    changes    compares the given rows with the stored ones, and stores the new versions
-    spellings  notices an ID that was only respelled
+    running       the two calls
+    gate          decides which version may start an effect
+    changes       compares the given rows with the stored ones, and stores the new versions
+    edits         notices an edit that nothing has sent
+    dates         keeps an older file from undoing a newer one
+    spellings     notices an ID that was only respelled
+    replacements  notices a new ID that has the place and the data of an old one
 """

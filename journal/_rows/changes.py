@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import hmac
-import math
 from collections.abc import Iterator, Mapping
-from datetime import datetime
 from functools import partial
 from typing import Any, Final
 
@@ -16,32 +14,33 @@ from journal._base import storage
 from journal._base.format import packing, tables
 from journal._base.format.records import OperationRecord
 from journal._base.primitives.requests import Context, Read, RoundAbortedError, Steps
-from journal._base.primitives.rows import pages
-from journal._base.primitives.validation import check_datetime, check_int, check_stream
+from journal._base.primitives.rows import all_rows, get_all, pages
+from journal._base.primitives.validation import check_bool, check_int, check_stream
 from journal._engine.consumers.progress.shared_cursor import SharedCursor
 from journal._engine.log import cursors, reading, streams
 from journal._engine.log.append import commit_operations, encode_operation, is_repeat
 from journal._engine.log.hooks import Hooks
-from journal._engine.log.metadata import decode_metadata, encode_metadata
+from journal._engine.log.metadata import encode_metadata
 from journal._engine.log.new_operation import NewOperation
 from journal._engine.log.schemas import Schema
-from journal._rows.spellings import find_respelled
+from journal._rows import dates, spellings
+from journal._rows.replacements import find_replaced
 from journal.errors import IdentityConflictError, SequenceConflictError
 
-_AS_OF: Final = "as_of"
-"""The name in a version's metadata of when its file was written, in nanoseconds since the Unix epoch."""
 _LISTED_PAIRS_MAX: Final = 10
 _COMMIT_ROWS_MAX: Final = 10_000
 _COMMIT_BYTES_MAX: Final = 4 * 10**6
 
 
 class GivenRows(msgspec.Struct, frozen=True):
-    """The checked arguments that `run_rows` and `preview_rows` share. `as_of` is in nanoseconds."""
+    """The checked arguments that `run_rows` and `preview_rows` share. Times are in nanoseconds."""
 
     name: str
     rows: Mapping[str, Any]
     as_of: int | None
     remove_missing: int
+    allow_lookalikes: bool
+    now: int
 
 
 class Change(msgspec.Struct, frozen=True):
@@ -54,13 +53,21 @@ class Change(msgspec.Struct, frozen=True):
 
 
 class RowComparison(msgspec.Struct, frozen=True):
-    """The versions to store, and the latest version that each given or removed row will then have."""
+    """What a call has to store.
+
+    Attributes:
+        versions: The latest version that each given or removed row will then have.
+        index_rows: See `Spellings`.
+    """
 
     changes: list[Change]
     versions: dict[str, str]
+    index_rows: list[tuple[bytes, bytes]] = []
 
 
-def check_rows(ctx: Context, name: str, rows: object, as_of: object, remove_missing: int) -> GivenRows:
+def check_rows(
+    ctx: Context, name: str, rows: object, as_of: object, remove_missing: int, *, allow_lookalikes: bool
+) -> GivenRows:
     """Return the arguments of a call. Raise `TypeError` or `ValueError` if they are invalid."""
     cursors.cursor_key(name)  # This checks the name.
     if not isinstance(rows, Mapping):
@@ -72,60 +79,78 @@ def check_rows(ctx: Context, name: str, rows: object, as_of: object, remove_miss
             check_stream(row_id)
         except ValueError as error:
             raise ValueError(f"the row {row_id!r:.80} needs another ID, which is its stream's name: {error}") from None
-    return GivenRows(name, rows, _check_as_of(ctx, as_of), check_int(remove_missing, "remove_missing", 0))
-
-
-def _check_as_of(ctx: Context, as_of: object) -> int | None:
-    if as_of is None:
-        return None
-    if isinstance(as_of, datetime):
-        seconds = check_datetime(as_of, "as_of") / 1e9
-    elif isinstance(as_of, int | float) and not isinstance(as_of, bool):
-        seconds = as_of
-    else:
-        raise TypeError(f"as_of must be a datetime, or a number such as a file's st_mtime, not {as_of!r:.80}")
-    if not math.isfinite(seconds):
-        raise ValueError(f"as_of must be a finite number, such as a file's st_mtime, not {as_of!r}")
-    return min(round(seconds * 1e6) * 1000, ctx.now())  # A time in the future would refuse all later files.
+    check_bool(allow_lookalikes, "allow_lookalikes")
+    now = ctx.now()
+    date = dates.check_as_of(as_of, now)
+    return GivenRows(name, rows, date, check_int(remove_missing, "remove_missing", 0), allow_lookalikes, now)
 
 
 def compare(schema: Schema, given: GivenRows, reader: storage.Reader) -> RowComparison:
     """Return what a call has to store. Raise `ValueError` if its rows look like a mistake."""
     # Read the rows before the cursors. An overlapping first call creates its cursor before it stores any.
-    stored = {row.key[1:].decode(): row for row in storage.checked(storage.scan_all(reader, tables.STREAMS))}
+    is_empty = not reader.scan(tables.STREAMS, storage.prefix_end(tables.STREAMS), 1)
     kinds = {cursor.name: cursor.kind for cursor in cursors.read_cursors(reader)}
-    if kinds.get(given.name) not in cursors.CALLED_KINDS and (kinds or stored):
+    if kinds.get(given.name) not in cursors.CALLED_KINDS and (kinds or not is_empty):
         raise ValueError(
             f"this journal is in use, but has no list called {given.name!r}. Check the name and the journal's "
             "location. If this is a new list, give it a journal of its own."
         )
+    if is_empty and given.rows and all(data is None for data in given.rows.values()):  # as from `dict.fromkeys`
+        raise ValueError("None removes a row, but no row is stored yet. For a row without data, pass {}.")
 
+    stored = {} if is_empty else _read_streams(given, reader)
+    changes, versions = _find_changes(schema, given, stored, reader)
+    _check_complete(given, changes)
+    new = {each.row_id: each.draft[0] for each in changes if each.row_id not in stored}
+    if not new:
+        return RowComparison(changes, versions)
+    respelled, index_rows = spellings.compare(reader, new, given.rows)
+    if not given.allow_lookalikes:
+        _refuse("looks like a respelling of a stored one", respelled)
+        if not given.remove_missing:  # In a complete export, it's normal that one row takes the place of another.
+            positions = {row_id: row.position for row_id, row in stored.items()}
+            replaced = find_replaced(reader, given.rows, new, positions, len(versions) - len(changes))
+            _refuse("has the place and the data of a row that has left the file", replaced)
+    return RowComparison(changes, versions, index_rows)
+
+
+def _read_streams(given: GivenRows, reader: storage.Reader) -> dict[str, storage.StoredRow]:
+    """Return the streams of the given rows that are stored. With `remove_missing`, return all."""
+    if given.remove_missing:
+        rows = all_rows(reader, tables.STREAMS)
+    else:
+        rows = list(filter(None, get_all(reader, (tables.STREAMS + each.encode() for each in given.rows)).values()))
+    return {row.key[1:].decode(): row for row in rows}
+
+
+def _find_changes(
+    schema: Schema, given: GivenRows, stored: Mapping[str, storage.StoredRow], reader: storage.Reader
+) -> tuple[list[Change], dict[str, str]]:
+    """Return the first two fields of a `RowComparison`."""
     wanted = {**dict.fromkeys(stored if given.remove_missing else ()), **given.rows}
     secret = storage.read_value(reader, tables.LOG_SECRET_KEY, bytes) or b""
-    comparison = RowComparison([], {})
+    listed_at = 0 if given.as_of is None else dates.read_list_date(reader)
+    changes, versions = [], {}
     for page in pages(wanted):
         records = dict(reading.records_at(reader, (stored[each].position for each in page if each in stored)))
         changed = []
         for row_id in page:
             sequence = streams.sequence_of(stored.get(row_id))
-            if wanted[row_id] is None and not sequence:  # There is nothing to remove.
-                continue
             last = records[stored[row_id].position].record if sequence else None
             draft = encode_operation(schema, row_id, "version", wanted[row_id])
             if isinstance(last, OperationRecord) and is_repeat(schema, last, draft):
-                comparison.versions[row_id] = last.op_id
+                versions[row_id] = last.op_id
             else:
                 changed.append((row_id, draft, sequence, last if isinstance(last, OperationRecord) else None))
         known = [row_id for row_id, *_ in changed if row_id in stored]
         epochs = streams.read_epochs(reader, known) if known else {}
         for row_id, draft, sequence, last in changed:
-            _check_not_older(given, last)
+            if given.as_of is not None:
+                dates.check_not_older(row_id, last, listed_at, as_of=given.as_of, now=given.now)
             history = (row_id, epochs.get(row_id, streams.FIRST_EPOCH).number, last and last.op_id)
-            version = _name_version(secret, sequence + 1, history, schema.fingerprint(draft[1]))
-            comparison.changes.append(Change(row_id, version, draft, sequence))
-            comparison.versions[row_id] = version
-    _check_plausible(given, stored, comparison.changes)
-    return comparison
+            versions[row_id] = _name_version(secret, sequence + 1, history, schema.fingerprint(draft[1]))
+            changes.append(Change(row_id, versions[row_id], draft, sequence))
+    return changes, versions
 
 
 def _name_version(secret: bytes, sequence: int, history: tuple[object, ...], fingerprint: bytes) -> str:
@@ -138,18 +163,8 @@ def _name_version(secret: bytes, sequence: int, history: tuple[object, ...], fin
     return f"version-{sequence}-{digest[:8].hex()}"
 
 
-def _check_not_older(given: GivenRows, last: OperationRecord | None) -> None:
-    if last is None or given.as_of is None:
-        return
-    if given.as_of < int(decode_metadata(last.metadata).get(_AS_OF, 0)):
-        raise ValueError(
-            f"these rows would undo a change to {last.stream!r} that came from a newer file, so nothing was done. "
-            "Copy the rows that you still want into the newer file, and pass that."
-        )
-
-
-def _check_plausible(given: GivenRows, stored: Mapping[str, object], changes: list[Change]) -> None:
-    """Refuse the rows of a file that was probably cut short or mangled."""
+def _check_complete(given: GivenRows, changes: list[Change]) -> None:
+    """Refuse the rows of a file that was probably cut short."""
     rows = given.rows
     missing = sum(change.row_id not in rows for change in changes)
     if missing > given.remove_missing or (given.remove_missing and not rows):
@@ -158,16 +173,18 @@ def _check_plausible(given: GivenRows, stored: Mapping[str, object], changes: li
             f"is complete. If it is, pass None as the data of each missing row"
             + (f", or raise remove_missing={given.remove_missing}." if rows else ".")
         )
-    if rows and not stored and not changes:  # For example, they come from `dict.fromkeys`.
-        raise ValueError("None removes a row, but no row is stored yet. For a row without data, pass {}.")
-    new_ids = [change.row_id for change in changes if change.row_id not in stored]
-    if new_ids and (pairs := find_respelled(new_ids, stored, rows)):
-        listed = ", ".join(f"{new!r} like {old!r}" for new, old in pairs[:_LISTED_PAIRS_MAX])
-        others = f", and {len(pairs) - _LISTED_PAIRS_MAX:,} more" if len(pairs) > _LISTED_PAIRS_MAX else ""
-        raise ValueError(
-            f"a new ID looks like a respelling of a stored one, so nothing was done: {listed}{others}. Restore the old "
-            "spelling. If such a pair really is two rows, give both in one call."
-        )
+
+
+def _refuse(problem: str, pairs: list[tuple[str, str]]) -> None:
+    """Raise if there are any pairs of a new ID and the stored one that it seems to replace."""
+    if not pairs:
+        return
+    listed = ", ".join(f"{new!r} like {old!r}" for new, old in pairs[:_LISTED_PAIRS_MAX])
+    others = f", and {len(pairs) - _LISTED_PAIRS_MAX:,} more" if len(pairs) > _LISTED_PAIRS_MAX else ""
+    raise ValueError(
+        f"a new ID {problem}, so nothing was done: {listed}{others}. Restore the old ID, or the row will be sent "
+        "again. If each pair really is two rows, give both in one call, or run it once with allow_lookalikes."
+    )
 
 
 def store(ctx: Context, hooks: Hooks, given: GivenRows) -> Steps[dict[str, str]]:
@@ -179,8 +196,10 @@ def store(ctx: Context, hooks: Hooks, given: GivenRows) -> Steps[dict[str, str]]
     with contextlib.suppress(RoundAbortedError):  # An overlapping call has written it.
         if not (yield from cursor.load(must_exist=False)):
             yield from cursor.create(0)
-    metadata = encode_metadata(None if given.as_of is None else {_AS_OF: str(given.as_of)}, ctx.tracing)
+    metadata = encode_metadata(None if given.as_of is None else {dates.AS_OF: str(given.as_of)}, ctx.tracing)
     while True:
+        for rows in pages(comparison.index_rows, _COMMIT_ROWS_MAX):
+            yield storage.Write(rows=rows)
         try:
             for batch in _batches(comparison.changes):
                 operations = [NewOperation(each.row_id, each.version, "", each.draft, metadata) for each in batch]
@@ -189,10 +208,14 @@ def store(ctx: Context, hooks: Hooks, given: GivenRows) -> Steps[dict[str, str]]
         # An overlapping call may have stored a version since we read. Compare again, or an older file could undo it.
         except (IdentityConflictError, SequenceConflictError):
             before, comparison = comparison, (yield from read)
-            if comparison == before:  # Something else is in the way, and we would spin.
+            if comparison.changes == before.changes:  # Something else is in the way, and we would spin.
                 raise
         else:
-            return comparison.versions
+            break
+    # Date the list last. If a restore's hold refuses this file, the older ones must still be accepted.
+    if given.remove_missing and given.as_of is not None:
+        yield from dates.date_list(given.as_of, given.now)
+    return comparison.versions
 
 
 def _batches(changes: list[Change]) -> Iterator[list[Change]]:

@@ -14,10 +14,11 @@ from journal._base.storage import Reader
 from journal._engine.consumers import recover_entry
 from journal._engine.consumers.recover import prepare_options
 from journal._engine.consumers.repairs import cursor_actions, resolutions
+from journal._engine.consumers.repairs.set_aside import is_retried
 from journal._engine.log import cursors, reading
 from journal._engine.log.hooks import Hooks
 from journal._ops.reports import leftovers
-from journal._ops.reports.rows import describe_rows, is_retried
+from journal._ops.reports.rows import describe_rows
 from journal._rows import changes
 from journal._rows.changes import GivenRows
 from journal._rows.gate import RowGate

@@ -1,19 +1,33 @@
-"""Finds a new ID that is probably a stored one, after a spreadsheet or a person has respelled it."""
+"""Finds a new ID that is probably a stored one, after a spreadsheet or a person has respelled it.
+
+An ID's *form* is what remains of it without any of the differences in `_FOLDS`. To find the stored IDs of one form
+without reading all of them, `SPELLINGS` lists those that differ from their form. The others are found as streams.
+"""
 
 from __future__ import annotations
 
 import re
 import unicodedata
+from collections import defaultdict
 from collections.abc import Collection, Container, Iterable
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
+
+from journal._base import storage
+from journal._base.format.packing import digest, encode
+from journal._base.format.tables import SPELLINGS, STREAMS, TOLD_APART
+from journal._base.primitives.rows import get_all
+from journal._base.support.sizes import STREAM_BYTES_MAX
 
 _WHOLE_NUMBER: Final = re.compile(r"\+?(\d+)(?:\.0+)?")
 _LEADING_ZEROS: Final = re.compile(r"(?<!\d)0+(?=\d)")
+_PUNCTUATION_AROUND: Final = re.compile(r"^\W+|\W+$")
 
 
-def _without_spaces(text: str) -> str:
-    return "".join(text.split())
+def _visible(text: str) -> str:
+    """Remove spaces, and invisible characters such as a byte order mark."""
+    text = "".join(text.split())
+    return text if text.isprintable() else "".join(filter(str.isprintable, text))
 
 
 def _as_number(text: str) -> str:
@@ -22,19 +36,96 @@ def _as_number(text: str) -> str:
     return _LEADING_ZEROS.sub("", number[1] if number else text)
 
 
-_FOLDS: Final = (partial(unicodedata.normalize, "NFKC"), _without_spaces, _as_number, str.casefold)
-"""Each of these removes one kind of difference."""
+_FOLDS: Final = {
+    "unicode": partial(unicodedata.normalize, "NFKC"),
+    "invisible": _visible,
+    "punctuation": partial(_PUNCTUATION_AROUND.sub, ""),
+    "number": _as_number,
+    "case": str.casefold,
+}
+"""Each of these removes one kind of difference. Their names are stored, and the keys of `SPELLINGS` depend on them."""
+
+_Groups = dict[str, list[str]]
+"""The IDs of each form."""
 
 
-def find_respelled(new: Iterable[str], stored: Collection[str], given: Container[str]) -> list[tuple[str, str]]:
-    """Return new IDs with the stored ones that they seem to replace. An ID that is given too hasn't been replaced."""
-    stored_by_form = {each: each for each in stored}
-    form_of_new = {each: each for each in new}
-    for fold in _FOLDS:
-        folded = {fold(form): each for form, each in stored_by_form.items()}
-        # A list whose IDs differ only in this way, as base-62 IDs do in their case, has to tell them apart.
-        if len(folded) == len(stored):
-            stored_by_form = folded
-            form_of_new = {each: fold(form) for each, form in form_of_new.items()}
-    pairs = [(each, stored_by_form[form]) for each, form in form_of_new.items() if form in stored_by_form]
-    return [(each, old) for each, old in pairs if old not in given]
+class Spellings(NamedTuple):
+    """What `compare` has found.
+
+    Attributes:
+        respelled: Each new ID that seems to replace a stored one, with that ID.
+        index_rows: What to store before the new IDs, in this order.
+    """
+
+    respelled: list[tuple[str, str]]
+    index_rows: list[tuple[bytes, bytes]]
+
+
+def compare(reader: storage.Reader, new: Collection[str], given: Container[str]) -> Spellings:
+    """Compare a call's new IDs with the stored ones. An ID that is given too hasn't been replaced."""
+    added = _by_form(new)
+    saved = storage.read_value(reader, TOLD_APART, list[str])
+    if saved is None:  # The list is new, or has no index yet.
+        stored = _by_form(row.key[1:].decode() for row in storage.checked(storage.scan_all(reader, STREAMS)))
+        told_apart = _told_apart([], stored.values())
+    else:
+        stored, told_apart = _read_groups(reader, added), saved
+
+    respelled = [
+        (each, old)
+        for form in filter(stored.__contains__, added)
+        for each in added[form]
+        for old in stored[form]
+        if old not in given and _form(each, told_apart) == _form(old, told_apart)
+    ]
+    groups = stored | {form: [*stored.get(form, ()), *ids] for form, ids in added.items()}
+    rows = [(_key(form), encode(ids)) for form, ids in groups.items() if ids != [form]]
+    # Only IDs in one file show that a list's IDs differ in some way. One override must not end a check for good.
+    together = ([each for each in ids if each in given] for ids in groups.values() if len(ids) > 1)
+    told_apart = _told_apart(told_apart, together)
+    return Spellings(respelled, rows if told_apart == saved else [*rows, (TOLD_APART, encode(told_apart))])
+
+
+def _form(text: str, told_apart: Container[str] = ()) -> str:
+    for name, fold in _FOLDS.items():
+        if name not in told_apart:
+            text = fold(text)
+    return text
+
+
+def _by_form(ids: Iterable[str]) -> _Groups:
+    groups: _Groups = defaultdict(list)
+    for each in ids:
+        groups[_form(each)].append(each)
+    return dict(groups)
+
+
+def _key(form: str) -> bytes:
+    return SPELLINGS + digest(form.encode())
+
+
+def _read_groups(reader: storage.Reader, added: _Groups) -> _Groups:
+    """Return the stored IDs that have the form of a new one."""
+    indexed = zip(added, get_all(reader, map(_key, added)).values(), strict=True)
+    candidates = {form: {form, *(storage.decode_row(row, list[str]) if row else ())} for form, row in indexed}
+    # The index is written first, so a call that has failed can have left IDs in it that were never stored.
+    keys = {
+        each: STREAMS + each.encode()
+        for form, ids in candidates.items()
+        for each in ids.difference(added[form])
+        if len(each.encode()) <= STREAM_BYTES_MAX
+    }
+    streams = get_all(reader, keys.values())
+    stored = {each for each, key in keys.items() if streams[key]}
+    return {form: sorted(ids & stored) for form, ids in candidates.items() if ids & stored}
+
+
+def _told_apart(known: list[str], groups: Iterable[list[str]]) -> list[str]:
+    """Add the folds that would merge two different rows, as that of the case does for base-62 IDs."""
+    names, told_apart = list(_FOLDS), list(known)
+    for ids in (each for each in groups if len(each) > 1):
+        for index, name in enumerate(names):
+            skipped = {*told_apart, *names[index + 1 :]}
+            if name not in told_apart and len({_form(each, skipped) for each in ids}) < len(ids):
+                told_apart.append(name)
+    return told_apart

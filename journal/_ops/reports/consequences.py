@@ -18,6 +18,7 @@ from journal._base.codec.text import shell_word
 from journal._base.format import stop_causes
 from journal._base.format.records import UNWANTED
 from journal._engine.consumers.repairs import cursor_actions
+from journal._engine.consumers.repairs.set_aside import find_set_aside
 from journal._engine.effects import ledger
 from journal._engine.effects.after_restore import logged_effects
 from journal._engine.log import reading
@@ -26,7 +27,7 @@ from journal._ops.reports.effect_states import GONE_ADVICE, state_of
 from journal._ops.reports.labels import read_event
 from journal._ops.reports.permanent_failures import ConsumedEvent, consumed_event, read_progress
 from journal._ops.reports.recognition import find_saga_stop, is_removal, saga_action
-from journal._ops.reports.rows import describe_action, find_set_aside
+from journal._ops.reports.rows import describe_action
 from journal._ops.reports.waiting import FailedRetries
 from journal.errors import NotPerformed
 from journal.values import Uncertain

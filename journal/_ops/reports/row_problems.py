@@ -14,12 +14,13 @@ from journal._base.format.records import UNCERTAIN
 from journal._base.format.stop_causes import WAITING, WITHHELD
 from journal._base.primitives.rows import rehearse
 from journal._base.storage import Store
+from journal._engine.consumers.repairs.set_aside import find_set_aside
 from journal._engine.effects import ledger
 from journal._ops.reports import leftovers, remedies
 from journal._ops.reports.causes import silent_owner
 from journal._ops.reports.cursor_facts import CursorFacts
 from journal._ops.reports.journal_problems.survey import omitted
-from journal._ops.reports.rows import describe_action, describe_rows, find_set_aside
+from journal._ops.reports.rows import describe_action, describe_rows
 from journal.values.problems import Problem, Remedy
 from journal.values.rows import IN_DOUBT_WARNING, REMEDIES, LeftRow, RowState
 

@@ -16,8 +16,8 @@ from journal._base.primitives.rows import read_each
 from journal._base.storage import Reader, Store, read_restored
 from journal._engine.consumers.repairs import cursor_actions
 from journal._engine.consumers.repairs.cursor_actions import Indexes, is_set_aside
+from journal._engine.consumers.repairs.set_aside import find_set_aside, is_retried
 from journal._engine.effects import ledger
-from journal._engine.log import reading, streams
 from journal._ops import checks
 from journal.values.rows import LeftRow, RowState
 from recovery import Leftover
@@ -90,31 +90,7 @@ def _describe(indexes: Indexes, name: str, item: Leftover, reader: Reader) -> Le
     return replace(row, error=None) if state == "missing" else row
 
 
-def find_set_aside(indexes: Indexes, name: str, row_id: str, before: int, reader: Reader) -> ActionRow | None:
-    """Return the action with which an operator has parked or dismissed an earlier version of a row, if any."""
-    index = cursor_actions.read_index(reader, name, indexes)
-    if not index.numbers:
-        return None
-    epoch = streams.read_epoch(reader, row_id)
-    if epoch.last_dropped or epoch.has_erasures:  # A dismissal outlasts its version, because the work may be done.
-        actions = cursor_actions.read_actions(reader, name)
-        for position, last in {each.position: each for each in actions if each.stream == row_id}.items():
-            if last.action == "dismiss" and position is not None and epoch.start < position < before:
-                return last
-    earlier = (each.position for each in reading.envelopes(reader, row_id, 0) if each.position < before)
-    lasts = cursor_actions.read_lasts(reader, name, earlier, index)
-    return next(filter(is_set_aside, lasts.values()), None)
-
-
 def describe_action(action: ActionRow) -> str:
     """Say who has stopped a row, and why."""
     verb = "dismissed" if action.action == "dismiss" else "parked"
     return f"{verb} by {action.actor} with the reason {action.reason!r}"
-
-
-def is_retried(last: ActionRow, reader: Reader) -> bool:
-    """Return whether a version was only parked by `recover`, or because its rejected effect was done by hand."""
-    state = ledger.read_effect(reader, last.key) if last.key else None
-    if state is None:
-        return False
-    return state.record.phase is ACCEPTED or not cursor_actions.is_resolution(last)

@@ -16,6 +16,7 @@ def test_preview_names_the_plan_for_each_row_that_is_changed_or_unfinished(sync)
 
     assert plans == {
         "new": "new",
+        "unknown": "removed",
         "edited": "edited",
         "corrected": "edited",
         "back": "edited",

@@ -8,7 +8,7 @@ import pytest
 
 from journal import Execute
 from journal.errors import InvalidOperationError
-from tests.contract.rows.scripts import file_of, payout
+from tests.contract.rows.scripts import HOUR, file_of, payout
 from tests.support.stubs import Crash, raising
 
 # One list for each journal
@@ -134,6 +134,10 @@ RESPELLINGS = [
     ("Ann@example.com", "ann@example.com"),
     ("José", unicodedata.normalize("NFD", "José")),
     ("ann", "ann "),
+    ('="000417"', "000417"),
+    ("417", "'417"),
+    ("\N{BYTE ORDER MARK}417", "417"),
+    ("ann", "an\N{ZERO WIDTH SPACE}n"),
     ("ann lee", "ann\N{NO-BREAK SPACE}lee"),
     ("ann lee", "Ann  Lee"),
 ]
@@ -180,7 +184,7 @@ def test_giving_both_spellings_makes_them_two_rows(payouts, old):
 
 
 @pytest.mark.parametrize(
-    "stored, new", [("417", "4170"), ("1.5", "1.50"), ("417", "-417"), ("Jose", "José")], ids=ascii
+    "stored, new", [("417", "4170"), ("1.5", "1.50"), ("4-17", "417"), ("Jose", "José")], ids=ascii
 )
 def test_id_that_is_only_similar_is_a_new_row(payouts, stored, new):
     payouts.run(file_of([stored]))
@@ -246,6 +250,9 @@ def test_invalid_rows_store_nothing(sync, rows, error):
         ("as_of", True, TypeError),
         ("as_of", datetime(2020, 1, 1), ValueError),  # noqa: DTZ001 - the missing zone is the mistake
         ("as_of", math.nan, ValueError),
+        ("as_of", 1e308, ValueError),
+        ("as_of", 1_700_000_000_000, ValueError),
+        ("allow_lookalikes", "no", TypeError),
         ("remove_missing", True, TypeError),
         ("remove_missing", 0.5, TypeError),
         ("remove_missing", -1, ValueError),
@@ -299,3 +306,105 @@ def test_command_or_handler_is_refused_before_any_effect_of_the_row(payouts, nam
     assert (row.state, payouts.requests) == ("stuck", [])
     assert name in row.error
     assert (payouts.left(file_of("a")), len(payouts.paid)) == ({}, 1)
+
+
+# Complete exports
+
+
+@pytest.mark.parametrize(
+    "older", [{"a": 1, "new": 1}, {"a": 2}, {"a": 1, "b": 1}], ids=["addition", "edit", "return of an unknown row"]
+)
+@pytest.mark.parametrize("options", [{}, {"remove_missing": 5}], ids=["partial", "complete"])
+def test_older_file_changes_nothing_after_a_complete_export(sync, older, options):
+    monday, tuesday, wednesday = sync.now - 300, sync.now - 200, sync.now - 100
+    sync.run({"a": 1}, as_of=monday, remove_missing=5)
+    sync.run({"a": 1}, as_of=wednesday, remove_missing=5)
+
+    assert sync.left({"a": 1}, as_of=monday, remove_missing=5) == {}  # It doesn't turn the date back either.
+    assert "newer" in sync.refusal(older, as_of=tuesday, **options)
+
+
+def test_dates_that_a_wrong_clock_has_stored_are_ignored(sync):
+    sync.clock.advance(24 * HOUR)
+    sync.run({"a": 1}, as_of=sync.now, remove_missing=5)
+    sync.clock.advance(-24 * HOUR)
+
+    assert sync.left({"a": 2, "b": 1}, as_of=sync.now, remove_missing=5) == {}
+    assert "newer" in sync.refusal({"a": 2, "b": 1, "c": 1}, as_of=sync.now - 2 * 3600)
+
+
+def test_row_that_is_removed_before_its_first_run_is_not_paid_by_an_older_file(payouts):
+    payouts.run({"a": payout(), "b": None}, as_of=payouts.now)
+
+    assert "newer" in payouts.refusal(file_of("ab"), as_of=payouts.now - 2 * 3600)
+    assert payouts.paid == [("a", 100)]
+
+
+def test_removal_of_a_row_that_is_older_than_the_journal_is_pushed_once(sync):
+    for _ in range(2):
+        assert sync.left({"a": 1, "old": None}) == {}
+
+    assert sync.pushed == [("a", 1), ("old", None)]
+
+
+# IDs that have changed beyond their spelling
+
+
+def sheet(*ids):
+    """Return rows that have their ID in a cell, and whose amounts follow their order."""
+    return {each: payout(100 + index) | {"id": each} for index, each in enumerate(ids)}
+
+
+@pytest.mark.parametrize("place", range(3))
+def test_new_id_with_the_place_and_the_data_of_an_absent_row_is_refused(payouts, place):
+    ids = ["a", "b"]
+    payouts.run(sheet(*ids[:place], "73928e05", *ids[place:]))
+    payouts.run({"later": payout()})
+    mangled = sheet(*ids[:place], "7392800000", *ids[place:])
+
+    assert "'7392800000' like '73928e05'" in payouts.refusal(mangled)
+    assert payouts.preview(mangled, remove_missing=2)["7392800000"] == "new"
+
+
+@pytest.mark.parametrize("order", [list, reversed], ids=["oldest first", "newest first"])
+def test_changed_id_of_a_row_that_came_alone_and_was_corrected_is_refused(payouts, order):
+    def file(**last):
+        return dict(order([*sheet("a", "b").items(), *last.items()]))
+
+    payouts.run(file())
+    payouts.run(file(old=payout(7, account="closed")))
+    payouts.run(file(old=payout(7)))
+
+    assert "'new' like 'old'" in payouts.refusal(file(new=payout(7)))
+
+
+@pytest.mark.parametrize("order", [list, reversed], ids=["oldest first", "newest first"])
+def test_file_with_the_last_two_months_of_equal_payouts_runs(payouts, order):
+    months = [[(f"{month}/{person}", payout(person)) for person in range(1, 4)] for month in range(4)]
+
+    for month in range(1, 4):
+        assert payouts.left(dict(order(months[month - 1] + months[month]))) == {}
+
+    assert len(payouts.paid) == 12
+
+
+def test_next_file_runs_although_an_old_row_was_copied_into_its_place(payouts):
+    payouts.run(sheet(*"abcdef"))
+
+    assert payouts.left(sheet(*"ghcjkl")) == {}
+
+
+def test_member_who_joins_as_another_leaves_gets_the_same_voucher(payouts):
+    payouts.run(file_of("abc"))
+
+    assert payouts.left(file_of("abd")) == {}
+
+
+@pytest.mark.parametrize("old, new", [("000417", "417"), ("73928e05", "7392800000")])
+def test_allow_lookalikes_accepts_the_ids_of_one_call_only(payouts, old, new):
+    payouts.run(sheet("a", old, "0418"))
+
+    assert payouts.left(sheet("a", new, "0418"), allow_lookalikes=True) == {}
+    assert payouts.left(sheet("a", new, "0418")) == {}
+    assert (new, 101) in payouts.paid
+    assert "'418' like '0418'" in payouts.refusal(file_of(["418"]))

@@ -156,3 +156,36 @@ def test_row_that_is_erased_after_its_removal_stays_removed(sync):
 
     assert sync.left({"b": 1}, remove_missing=1) == {}
     assert sync.pushed[3:] == [("a", None), ("c", None)]
+
+
+def forget(j, **options):
+    return j.store.forget_events("", older_than=timedelta(minutes=1), **options)
+
+
+@pytest.mark.parametrize("delete", [prune, forget])
+def test_changed_amount_does_not_count_as_paid_after_upkeep(payouts, delete):
+    payouts.run(file_of("a", 1200))
+    payouts.clock.advance(HOUR)
+    delete(payouts.j)
+
+    assert (payouts.left(file_of("a", 9900)), payouts.paid) == ({"a": "changed"}, [("a", 1200)])
+
+
+def test_forgotten_row_is_not_pushed_again(sync):
+    sync.run({"a": 1}, as_of=sync.now)
+    sync.clock.advance(HOUR)
+
+    with pytest.raises(ValueError, match="with_streams"):
+        forget(sync.j, with_streams=True)
+    assert forget(sync.j).events == 1
+
+    assert (sync.left({"a": 1}, as_of=sync.now), sync.pushed) == ({}, [("a", 1)])
+    assert not list(sync.j.store.verify())
+
+
+def test_dismissed_row_cannot_be_reset(payouts):
+    (row,) = payouts.run({"a": payout(account="closed")}).left
+    payouts.j.admin.dismiss_event("payouts", row.position, **BY)
+
+    with pytest.raises(journal.errors.InvalidCompactionError, match="dismissed"):
+        payouts.j.store.reset("a", past_failures=True)

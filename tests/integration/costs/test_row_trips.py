@@ -1,5 +1,7 @@
 """Round trips and reads of `run_rows` and `preview_rows`."""
 
+import tracemalloc
+
 import journal
 from journal import Intent
 
@@ -53,3 +55,20 @@ def test_new_row_takes_no_round_trip_besides_its_commits(new_postgres_url, count
             return counts["trips"]
 
     assert count_trips(40) - count_trips(20) == 20 * 2  # the commits of the intent and of the outcome
+
+
+def test_new_rows_read_nothing_of_the_finished_ones(tmp_path):
+    def count_bytes(finished):
+        """Return the peak memory of a run. Its IDs need the index of spellings, and it repeats some old rows."""
+        rows = {f"Row-{number:06}": number for number in range(finished + 10)}
+        with journal.open(tmp_path / str(finished), create=True) as j:
+            j.run_rows("crm", dict(list(rows.items())[:finished]), intents=push)
+            latest = dict(list(rows.items())[-20:])
+            tracemalloc.start()
+            try:
+                assert j.run_rows("crm", latest, intents=push).left == ()
+                return tracemalloc.get_traced_memory()[1]
+            finally:
+                tracemalloc.stop()
+
+    assert count_bytes(3_000) < 2 * count_bytes(30)

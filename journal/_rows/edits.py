@@ -1,0 +1,42 @@
+"""Notices an edit that nothing has sent, because the keys of the row's effects lack its version."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from journal._base import storage
+from journal._base.format.records import OperationRecord
+from journal._engine.effects import ledger
+from journal._engine.effects.calls import EffectCall
+from journal._engine.log import reading
+from journal._engine.log.append import is_repeat
+from journal._engine.log.schemas import Schema
+from journal.values import Committed
+
+
+def check_sent(schema: Schema, event: Committed, reused: Sequence[EffectCall], reader: storage.Reader) -> None:
+    """Raise `ValueError` unless one of the effects that a version has reused was sent with that version's data.
+
+    That is so if the row was changed back, or if an earlier turn of this version has sent it.
+    """
+    senders = {_read_sender(reader, event.stream, call) for call in reused}
+    if event.position in senders:
+        return
+    records = {at: row.record for at, row in reading.records_at(reader, {event.position, *senders} - {0})}
+    own = records.pop(event.position)
+    if not isinstance(own, OperationRecord) or not own.payload:  # It was erased meanwhile.
+        return
+    draft = own.payload, schema.decode(own.payload)
+    if not any(isinstance(each, OperationRecord) and is_repeat(schema, each, draft) for each in records.values()):
+        raise ValueError(
+            f"the row has changed, but nothing was sent, because {reused[0].key!r} has already run. To send each "
+            "change, add row.version to that key. Otherwise, pass the values that must not change as its request=."
+        )
+
+
+def _read_sender(reader: storage.Reader, row_id: str, call: EffectCall) -> int:
+    """Return the position of the version that has sent an effect, or 0 if that isn't known."""
+    closed, tombstone, _ = reader.get(ledger.row_keys(call.encoded_key))
+    if tombstone is not None:  # It keeps no event, but it stands where the effect has succeeded.
+        return reader.last_operation(row_id, tombstone.position)
+    return closed.record.event_position if closed else 0
