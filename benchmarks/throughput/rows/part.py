@@ -14,11 +14,13 @@ from typing import NamedTuple
 
 from benchmarks.support import measure
 from benchmarks.throughput.rows import with_journal
+from benchmarks.throughput.rows.daily_files import NEW_ROWS, LongList
 from benchmarks.throughput.rows.job import FAILS_EVERY, Job
 from benchmarks.throughput.rows.later_nights import EDITS, StoredList
 
 LENGTH_FACTOR = 10
 LENGTH_GROWTH_MAX = 12
+DAILY_GROWTH_MAX = 2
 
 
 class Peer(NamedTuple):
@@ -32,13 +34,15 @@ PEERS = {"dbos": Peer(has_wal=False, speedup_min=4), "dbos with WAL": Peer(has_w
 
 
 def run(options: measure.Options) -> None:
-    """Measure the cases `rate` and `nights`, if they match `--only`."""
+    """Measure the cases `rate`, `nights` and `days`, if they match `--only`."""
     new_rows, unchanged_rows = (5, 20) if options.quick else (1_000, 10_000)
     _first_night(options, with_journal.run_night, FAILS_EVERY)  # This loads the modules that are imported late.
     if options.selects("rate") and measure.installed_version("dbos"):
         _compare_rates(options, new_rows)
     if options.selects("nights"):
         _compare_later_nights(options, unchanged_rows, unchanged_rows * LENGTH_FACTOR)
+    if options.selects("days"):
+        _compare_daily_files(options, *((20, 200) if options.quick else (2_000, 200_000)))
 
 
 def _first_night(options: measure.Options, run_night: Callable[[Path, Job], float], size: int) -> float:
@@ -83,4 +87,23 @@ def _compare_later_nights(options: measure.Options, short: int, long: int) -> No
         f"Lower is better. {measure.flush_time(options.disk)}",
         ["Unchanged rows", "Shorter list", "Longer list", measure.RATIO_COLUMN, "Target"],
         [[f"{short:,} and {long:,}", *medians, measure.spread(ratios, ".2f"), target]],
+    )
+
+
+def _compare_daily_files(options: measure.Options, short: int, long: int) -> None:
+    measure.progress("rows: days")
+    lists = {size: LongList(options.disk, size) for size in (short, long)}
+    rows = []
+    for name, run_case, unit in (("Milliseconds", LongList.run_day, 1e-3), ("Kilobytes", LongList.trace_day, 1e3)):
+        costs = measure.in_rounds({size: partial(run_case, each) for size, each in lists.items()}, options.rounds)
+        ratios = measure.ratios(costs[long], costs[short])
+        target = measure.verdict(f"At most {DAILY_GROWTH_MAX}", is_met=median(ratios) <= DAILY_GROWTH_MAX)
+        medians = [f"{median(costs[size]) / unit:,.0f}" for size in (short, long)]
+        rows.append([name, *medians, measure.spread(ratios, ".2f"), target])
+    measure.print_aligned(
+        f"Time and peak Python memory for {NEW_ROWS} new rows with one instant effect each, behind finished rows that "
+        "were stored without effects. The journal is on LMDB with INFO logging. Lower is better. "
+        f"{measure.flush_time(options.disk)}",
+        ["Cost", f"Behind {short:,}", f"Behind {long:,}", measure.RATIO_COLUMN, "Target"],
+        rows,
     )
