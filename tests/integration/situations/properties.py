@@ -146,6 +146,7 @@ def check_links(situation: Situation, service: Service, *, depth: int) -> None:
     """Follow each link and GET form of the overview and the consumers' pages, and go on for `depth` clicks in all."""
     stream = next(iter(service.j.streams()), None)
     typed = {"q": stream or "ann", "stream": stream or "ann", "prefix": "", "to": "end", "id": "order-1"}
+    typed["name"] = "order"  # The filter of the list of sagas.
     if positions := [each.cursor for each in service.j.admin.consumers() if _has_open_saga(service, each.name)]:
         typed["to"] = str(int(min(positions)))  # A move past an open saga's events is refused.
     urls = ["/", *(f"/consumer?{urlencode({'name': each.name})}" for each in service.j.admin.consumers())]
