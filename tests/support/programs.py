@@ -1,8 +1,10 @@
 """What pip cannot install. Tests that lack it are skipped, or fail with `JOURNAL_REQUIRE_PROGRAMS=1`."""
 
+import io
 import os
 import shutil
 import subprocess
+import tarfile
 from pathlib import Path
 from typing import NoReturn
 
@@ -43,6 +45,15 @@ def git_with_commit(repository: Path, commit: str) -> str:
     if found.returncode != 0:
         _missing(f"commit {commit} is missing; use a clone of the repository, and run `git fetch --unshallow`")
     return git
+
+
+def extract_library(repository: Path, commit: str, target: Path) -> Path:
+    """Write the library as it was at a commit into a directory, and return that directory."""
+    command = [git_with_commit(repository, commit), "archive", commit, "journal", "recovery"]
+    archive = subprocess.run(command, cwd=repository, capture_output=True, check=True).stdout
+    with tarfile.open(fileobj=io.BytesIO(archive)) as files:
+        files.extractall(target, filter="data")
+    return target
 
 
 def _missing(message: str) -> NoReturn:

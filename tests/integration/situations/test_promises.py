@@ -1,12 +1,9 @@
 """Each offer is taken and each outcome recorded, in each scene. The next run must do what the operator was told."""
 
 import contextlib
-import io
 import itertools
 import shutil
 import signal
-import subprocess
-import tarfile
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
@@ -18,7 +15,7 @@ from tests.integration.situations import programs, promises
 from tests.integration.situations.programs import RUNNERS, SCENES, SET_ASIDE, Program
 from tests.support import cli  # noqa: F401 - makes each command faster
 from tests.support.interpreter import Interpreter
-from tests.support.programs import git_with_commit
+from tests.support.programs import extract_library
 
 ROOT = Path(__file__).resolve().parents[3]
 EARLIER_RELEASE = "8f82f61c2"
@@ -132,11 +129,7 @@ def test_next_run_does_what_the_operator_was_told(case, open_program):
 
 @pytest.fixture(scope="module")
 def stage_with_earlier_release(tmp_path_factory):
-    command = [git_with_commit(ROOT, EARLIER_RELEASE), "archive", EARLIER_RELEASE, "journal", "recovery"]
-    archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
-    source = tmp_path_factory.mktemp("release")
-    with tarfile.open(fileobj=io.BytesIO(archive)) as files:
-        files.extractall(source, filter="data")
+    source = extract_library(ROOT, EARLIER_RELEASE, tmp_path_factory.mktemp("release"))
     with staging_elsewhere(source) as stage:
         yield stage
 
