@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import chain
 from typing import Final
 
 from msgspec.structs import replace
@@ -42,7 +43,9 @@ def describe_rows(indexes: Indexes, name: str, left: Iterable[Leftover], store: 
     if not chosen:
         return []
     store = store.for_report()
-    unfinished = (state.record for state in checks.read_unfinished(store))
+    # An outcome that was recorded as unknown no longer blocks its row, but is still in doubt.
+    unknown = (state for state in ledger.scan_phases(store, UNCERTAIN) if state.problem is None)
+    unfinished = (state.record for state in chain(checks.read_unfinished(store), unknown))
     in_doubt = {each.stream_hash for each in unfinished if each.consumer == name and ledger.may_have_happened(each)}
     halt = _find_halt(indexes, name, store)
 
