@@ -34,6 +34,8 @@ _OUTCOMES: Final = {
     "uncertain": "Record as unknown:",
     None: "Resolve",
 }
+_UNSENT_ROWS: Final = ("withheld", "permanent-failure")
+"""The reasons of a list's missing and rejected rows."""
 
 
 class Form(NamedTuple):
@@ -64,7 +66,7 @@ def form_for(status: Status, problem: Problem, remedy: Remedy) -> Form | None:
             return Form(verb, "/effect", {"key": to_json(arguments.get("key", problem.key)), "choice": choice})
         case "dismiss_stream":
             query = {"name": arguments["name"], "stream": arguments["stream"], "action": "dismiss-stream"}
-            return Form("Dismiss", "/repair", query)
+            return Form("Don't send" if problem.reason in _UNSENT_ROWS else "Dismiss", "/repair", query)
         case "move_cursor":
             verb, to = ("Delete", "delete") if arguments["to"] is None else ("Move", arguments["to"])
             query = {"name": arguments["name"], "to": to, "force": arguments.get("force")}

@@ -13,17 +13,24 @@ RowState = Literal["waiting", "missing", "rejected", "changed", "uncertain", "pa
 
 REMEDIES: Final[dict[RowState, str]] = {
     "waiting": "Run the script again later",
-    "missing": "Give the row again if you want it, and otherwise remove it",
-    "rejected": "Correct the row",
+    "missing": "Give the row again if you want it, and otherwise remove or dismiss it",
+    "rejected": "Correct the row, or else resend or dismiss it",
     "changed": "Change the row back, because it was already sent",
     "uncertain": "Check the provider's records, and then record the outcome",
     "parked": "If it was done by hand, dismiss it, and otherwise retry it",
     "stuck": "Fix the cause",
 }
 """What to do about each state. The report, `journal status` and the pages all show these words."""
+DISMISSIBLE: Final = ("missing", "rejected")
+"""The states which suggest that nothing has happened, so that an operator may simply decide not to send the row."""
 IN_DOUBT_WARNING: Final = "It may already have been sent or paid, so check with the provider before you do it by hand"
-"""Goes with a missing row, whose state would otherwise suggest that nothing has happened."""
-_COMMANDS: Final = {"uncertain": " with `journal resolve`", "parked": " (`journal status` shows the commands)"}
+"""Goes with a row in one of those states if it has an effect that may have happened after all."""
+_COMMANDS: Final = {
+    "missing": " (see `journal dismiss --help`)",
+    "rejected": " (see `journal status`)",
+    "uncertain": " with `journal resolve`",
+    "parked": " (`journal status` shows the commands)",
+}
 _TRY_AGAIN_LATER: Final = 75
 """The exit status `EX_TEMPFAIL`, which `os` doesn't define on every platform."""
 
@@ -50,8 +57,8 @@ class LeftRow(msgspec.Struct, frozen=True):
         state: Why it isn't finished:
 
             - `waiting`: a later run should finish it.
-            - `missing`: the last run wasn't given the row. Give it again, or remove it.
-            - `rejected`: an effect has failed permanently. Correct the row.
+            - `missing`: the last run wasn't given the row. Give it again, or else remove or dismiss it.
+            - `rejected`: an effect has failed permanently. Correct the row, or else resend or dismiss it.
             - `changed`: an effect was already sent with another `request`. Change the row back.
             - `uncertain`: an effect may or may not have happened. Find out, and resolve it.
             - `parked`: an operator has set it aside. Dismiss it if it was done by hand, and otherwise retry it.
@@ -74,7 +81,7 @@ class LeftRow(msgspec.Struct, frozen=True):
     def __str__(self) -> str:
         details = ": ".join(" ".join(str(each).split()) for each in (self.key, self.error) if each)
         remedy = REMEDIES[self.state] + _COMMANDS.get(self.state, "")
-        if self.state == "missing" and self.may_have_happened:
+        if self.state in DISMISSIBLE and self.may_have_happened:
             remedy += f". {IN_DOUBT_WARNING}"
         name = self.id if self.id.isprintable() else repr(self.id)
         return f"{self.state}: {name}. {remedy}. {details}".strip()

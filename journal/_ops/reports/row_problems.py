@@ -22,7 +22,7 @@ from journal._ops.reports.cursor_facts import CursorFacts
 from journal._ops.reports.journal_problems.survey import omitted
 from journal._ops.reports.rows import describe_action, describe_rows
 from journal.values.problems import Problem, Remedy
-from journal.values.rows import IN_DOUBT_WARNING, REMEDIES, LeftRow, RowState
+from journal.values.rows import DISMISSIBLE, IN_DOUBT_WARNING, REMEDIES, LeftRow, RowState
 
 _READ_MAX: Final = 1_000
 """The unsettled versions that a status reads, and the failed ones. A run that has just begun may have a million."""
@@ -66,6 +66,9 @@ def _problem(facts: CursorFacts, state: RowState, rows: list[LeftRow], *, is_cut
     listed = rows[: facts.selection.limit]
     rehearse(facts.store, lambda store, row: list(_offers(facts, store, row)), listed)
     advice = _RUNNING_ADVICE if state == "waiting" and facts.is_running else f"{REMEDIES[state]}."
+    offers = [remedy for row in listed for remedy in _offers(facts, facts.store, row)]
+    if state == "rejected" and len(rows) > 1:
+        offers[:0] = remedies.to_resend_groups(facts.store, facts.survey.indexes, facts.name, "row")
     return facts.problem(
         _REASONS[state],
         f"{'At least ' if is_cut else ''}{format_count(len(rows), f'{state} row')}",
@@ -76,18 +79,19 @@ def _problem(facts: CursorFacts, state: RowState, rows: list[LeftRow], *, is_cut
         stream=rows[0].id,
         rows=tuple(_table_row(row) for row in listed),
         advice="\n".join([*omitted(len(rows) - len(listed)), advice]),
-        remedies=tuple(remedy for row in listed for remedy in _offers(facts, facts.store, row)),
+        remedies=tuple(offers),
     )
 
 
 def _table_row(row: LeftRow) -> dict[str, object]:
     effect = "-" if row.key is None else format_key(row.key)
-    error = IN_DOUBT_WARNING if row.state == "missing" and row.may_have_happened else row.error
-    return {"row": row.id, "effect": effect, "error": truncate(one_line(error or "-"), _ERROR_CHARS_MAX)}
+    notes = [IN_DOUBT_WARNING] if row.state in DISMISSIBLE and row.may_have_happened else []
+    notes += [truncate(one_line(row.error), _ERROR_CHARS_MAX)] if row.error else []
+    return {"row": row.id, "effect": effect, "error": ". ".join(notes) or "-"}
 
 
 def _offers(facts: CursorFacts, store: Store, row: LeftRow) -> Iterator[Remedy]:
-    """Yield the commands for a row's remedy. Most remedies have none, because they are changes to the list itself."""
+    """Yield the commands for a row's remedy. A change to the list itself, such as a correction, has none."""
     indexes = facts.survey.indexes
     decision = find_set_aside(indexes, facts.name, row.id, row.position + 1, store) if row.id else None
     if row.state == "parked":
@@ -96,6 +100,8 @@ def _offers(facts: CursorFacts, store: Store, row: LeftRow) -> Iterator[Remedy]:
         purpose += f", although it was {describe_action(decision)}" if decision else ""
         yield from remedies.to_revive(store, indexes, facts.name, row.position, purpose)
         return
+    if row.state in DISMISSIBLE and row.id and not row.may_have_happened:
+        yield _to_dismiss(facts, row, "If you don't want to send {subject}", "not wanted")
     state = None if row.key is None else ledger.read_effect(store, encode_key(row.key))
     if state is None or row.state in ("waiting", "missing"):
         return

@@ -56,6 +56,32 @@ class Script:
         self.j.admin.park_event(NAME, self.report.left[0].position, **BY)
 
 
+class Bank:
+    """Pays each row, but rejects them all while its account `is_empty`. It never deduplicates."""
+
+    def __init__(self, j, clock, names):
+        self.j, self.clock = j, clock
+        self.rows = dict.fromkeys(names, 1)
+        self.is_empty = True
+        self.errors = {}
+        self.paid = []
+
+    def run(self, **options):
+        self.clock.advance(timedelta(minutes=1))
+        return self.j.run_rows(NAME, self.rows, intents=self.intents, max_sleep=0, **options)
+
+    def intents(self, row):
+        if row.data is not None:
+            yield journal.Intent(("pay", row.id), partial(self.pay, row), request=row.data, permanent=DeclinedError)
+
+    def pay(self, row):
+        if row.id in self.errors:
+            raise self.errors[row.id]
+        if self.is_empty:
+            raise DeclinedError("402 insufficient funds")
+        self.paid.append((row.id, row.data))
+
+
 def leave_out(script):
     script.run(RIGHT, "down")
     script.run({"ann": RIGHT["ann"]})
@@ -118,10 +144,11 @@ class Case:
 
 EDITED = RIGHT | {"bob": {"cents": 2, "note": "edited"}}
 SHOW, RESOLVE, DECIDE = ("describe_effect",), ("resolve", "resolve"), ("dismiss_stream", "retry_consumer")
+DISMISS = ("dismiss_stream",)
 CASES = {
     "provider is down": Case("waiting", lambda script: script.run(RIGHT, "down")),
-    "left out": Case("missing", leave_out),
-    "declined": Case("rejected", lambda script: script.run(RIGHT, "declined"), SHOW, EDITED),
+    "left out": Case("missing", leave_out, DISMISS),
+    "declined": Case("rejected", lambda script: script.run(RIGHT, "declined"), DISMISS + SHOW, EDITED),
     "edited after its payment": Case("changed", change, SHOW),
     "answer lost": Case("uncertain", partial(time_out, trouble="answer lost"), RESOLVE),
     "request lost": Case("uncertain", partial(time_out, trouble="request lost"), RESOLVE),

@@ -4,13 +4,25 @@ import contextlib
 import itertools
 from collections import Counter
 from datetime import timedelta
+from functools import partial
 
 import pytest
 
 import journal
 from journal.admin import Remedy
-from tests.integration.situations.displays import command_line_offer, list_problems, read_page
-from tests.integration.situations.lists import CASES, EDITED, PAID, RIGHT, Script, leave_out, pay_by_hand, time_out
+from journal.values.rows import IN_DOUBT_WARNING
+from tests.integration.situations.displays import OFFERS, command_line_offer, list_problems, read_page
+from tests.integration.situations.lists import (
+    CASES,
+    EDITED,
+    PAID,
+    RIGHT,
+    Bank,
+    Script,
+    leave_out,
+    pay_by_hand,
+    time_out,
+)
 from tests.integration.situations.service import NAME, RECOVER, Service
 from tests.integration.situations.troubles import DeclinedError
 from tests.support import cli  # noqa: F401 - makes each command faster
@@ -53,7 +65,7 @@ def test_operator_who_follows_the_status_pays_each_row_once(stage, case):
             command_line_offer(script.service, remedy).take()
         else:
             script.clock.advance(timedelta(hours=1))
-            script.run(case.rows or RIGHT)
+            script.run(RIGHT if case.state == "rejected" and PAY in script.books else case.rows or RIGHT)
 
             assert Counter(script.books) == Counter(PAID)
             assert script.report.left == ()
@@ -221,19 +233,131 @@ def test_rejected_row_that_was_paid_by_hand_only_waits_for_the_next_run(stage):
     assert script.books == PAID
 
 
-def test_other_pages_and_commands_do_not_offer_to_dismiss_a_rejected_row(stage):
+def test_effect_of_a_rejected_row_leaves_the_dismissal_to_its_row(stage):
     script = stage()
     script.run(RIGHT, "declined")
 
     texts = [
-        read_page(script.service, "/consumer", name=NAME),
         read_page(script.service, "/effect", key='["pay","bob"]'),
-        command_line_offer(script.service, *remedies_of(script)).take(),
+        offer(script, "describe_effect").take(),
     ]
 
     for text in texts:
         assert "the account is closed" in text
         assert not [words for words in ("dismiss", "delete the cursor", "recover()") if words in text.lower()]
+
+
+def take_printed(script, words):
+    """Paste the only command that `journal status` introduces with some words."""
+    (printed,) = (each for each in OFFERS["command line"](script.service, None) if words in each.text)
+    return printed.take()
+
+
+@pytest.mark.parametrize("name, rows", [("left out", {"ann": RIGHT["ann"]}), ("declined", RIGHT)])
+def test_row_that_is_not_wanted_is_cleared_and_never_sent(stage, name, rows):
+    script = stage()
+    CASES[name].stage(script)
+
+    take_printed(script, "If you don't want to send row 'bob'")
+
+    assert list_problems(script.service, None) == []
+    for given in (rows, RIGHT, RIGHT | {"bob": None}):
+        script.run(given)
+        assert (script.books, script.report.exit_status) == (PAID[:2], 0)
+
+
+@pytest.mark.parametrize("state", ["missing", "rejected"])
+def test_row_that_may_have_happened_gets_a_warning_instead_of_a_dismissal(stage, state):
+    script = stage()
+
+    def fail(error):
+        raise error
+
+    def intents(row):
+        lost = partial(fail, TimeoutError("no answer"))
+        if state == "missing":
+            yield journal.Intent(PAY, lost, idempotent="forever")
+        else:
+            yield journal.Intent(PAY, lost, on_uncertain="continue")
+            yield journal.Intent(("mail", "bob"), partial(fail, DeclinedError()), permanent=DeclinedError)
+
+    for rows in ({"bob": 1}, {"bob": 1}, {}):
+        script.clock.advance(timedelta(minutes=1))
+        (row,) = script.j.run_rows(NAME, rows, intents=intents, max_sleep=0).left
+        if row.state == "uncertain":
+            script.j.admin.resolve(PAY, journal.Uncertain(), **BY)
+
+    assert (row.state, row.may_have_happened) == (state, True)
+    assert "dismiss_stream" not in [each.action for each in remedies_of(script)]
+    for text in (str(row), read_page(script.service, "/")):
+        assert IN_DOUBT_WARNING in text
+
+
+def test_one_resend_covers_only_the_rows_that_are_still_rejected_with_that_error(stage):
+    script = stage()
+    names = ["ann", "bob", "closed", "dismissed", "parked", "removed", "corrected"]
+    bank = Bank(script.j, script.clock, names)
+    bank.errors["closed"] = DeclinedError("410 the account is closed")
+    bank.run()
+    (printed,) = (each for each in OFFERS["command line"](script.service, None) if "--all" in each.command)
+    assert "the 6 rejected rows with the error 'DeclinedError: 402 insufficient funds'" in printed.text
+
+    script.j.admin.dismiss_stream(NAME, "dismissed", **HOLD)
+    script.j.admin.resolve(("pay", "parked"), journal.NotPerformed("on hold"), **HOLD)  # That parks its row.
+    bank.is_empty = False
+    bank.rows |= {"removed": None, "corrected": 2}
+    bank.run()
+    bank.errors.clear()
+
+    assert "queued 2 effects" in printed.take()
+    assert {row.id: row.state for row in bank.run().left} == {"closed": "rejected", "parked": "parked"}
+    assert sorted(bank.paid) == [("ann", 1), ("bob", 1), ("corrected", 2)]
+
+
+def test_resend_never_sends_a_version_whose_replacement_has_had_no_turn(stage):
+    script = stage()
+    bank = Bank(script.j, script.clock, ["ann", "removed", "corrected"])
+    bank.run()
+    script.j.admin.pause(NAME, **BY)
+    bank.rows |= {"removed": None, "corrected": 2}
+    bank.run()
+    bank.is_empty = False
+
+    take_printed(script, "common cause")
+    script.j.admin.resume(NAME, **BY)
+
+    assert bank.run().exit_status == 0
+    assert sorted(bank.paid) == [("ann", 1), ("corrected", 2)]
+
+
+def test_rows_that_are_rejected_again_can_be_resent_again(stage):
+    script = stage()
+    bank = Bank(script.j, script.clock, ["ann", "bob"])
+    for _ in range(2):
+        assert bank.run().exit_status == 1
+        take_printed(script, "resend the 2 rejected rows")
+    bank.is_empty = False
+
+    assert bank.run().exit_status == 0
+    assert sorted(bank.paid) == [("ann", 1), ("bob", 1)]
+
+
+def test_script_without_a_list_gets_one_resend_too(stage):
+    script = stage()
+    bank = Bank(script.j, script.clock, [])
+    for name in ("ann", "bob"):
+        script.j.append(name, 1, op_id="may")
+
+    def intents(event):
+        return bank.intents(journal.Row(event.stream, event.data, event.op_id))
+
+    run = partial(script.j.recover, NAME, intents=intents, keep_going=True, start="beginning", max_sleep=0)
+    run()
+    bank.is_empty = False
+    take_printed(script, "resend the 2 rejected effects")
+
+    assert run().left == ()
+    assert sorted(bank.paid) == [("ann", 1), ("bob", 1)]
 
 
 def test_removing_many_rejected_rows_ends_the_alarm(stage):

@@ -11,6 +11,7 @@ from playwright.sync_api import Page, expect
 import journal
 from journal import Intent, Journal, NotPerformed
 from journal.testing import ManualClock
+from tests.integration.situations.lists import Bank
 from tests.integration.situations.orders import ORDER, UNDONE, Declined, Provider
 from tests.integration.ui.support import mounted
 
@@ -123,7 +124,7 @@ def test_twelve_leftovers_of_a_list_are_cleared_and_each_row_is_paid_once(page: 
                 confirm(page, "Record outcome")
         for name in ("gus", "hal"):
             choose(page, f"Dismiss row '{name}'", warning=f"Stopped at effect pay for row '{name}'")
-            confirm(page, f"Dismiss the waiting events of {name}")
+            confirm(page, f"Dismiss row {name}")
         for name, effect in (("ivy", "pay"), ("jon", "mail")):
             choose(page, f"Retry row '{name}'", warning=f"runs its remaining effects, starting with {effect}")
             confirm(page, f"Retry row '{name}'")
@@ -141,6 +142,47 @@ def test_twelve_leftovers_of_a_list_are_cleared_and_each_row_is_paid_once(page: 
         page.reload()
         expect(page.get_by_role("main")).to_contain_text("No action required")
     assert Counter(payouts.books) == {(effect, name): 1 for name in NAMES for effect in ("pay", "mail")}
+
+
+def test_missing_and_rejected_rows_are_cleared_without_being_paid(
+    page: Page, open_journal: Callable[..., Journal], clock: ManualClock
+) -> None:
+    with open_journal() as j, mounted(j, allow_writes=True) as client:
+        bank = Bank(j, clock, ["ann", "bob"])
+        bank.errors["bob"] = NotPerformed("the bank is down")
+        bank.run()
+        del bank.rows["bob"]
+        assert [(row.id, row.state) for row in bank.run().left] == [("ann", "rejected"), ("bob", "missing")]
+        bank.is_empty, bank.errors = False, {}
+
+        page.goto(str(client.base_url))
+        for name in ("ann", "bob"):
+            choose(page, f"Don't send row '{name}'", warning="even if you correct it")
+            confirm(page, f"Dismiss row {name}")
+
+        expect(page.get_by_role("main")).to_contain_text("No action required")
+        assert (bank.run().exit_status, bank.paid) == (0, [])
+
+
+def test_thirty_rejections_are_resent_at_once_after_a_top_up(
+    page: Page, open_journal: Callable[..., Journal], clock: ManualClock
+) -> None:
+    names = [f"payee-{number}" for number in range(30)]
+    with open_journal() as j, mounted(j, allow_writes=True) as client:
+        bank = Bank(j, clock, names)
+        assert len(bank.run().left) == 30
+        bank.is_empty = False
+
+        page.goto(str(client.base_url))
+        choose(page, "Resend the 30 rejected rows with the error 'DeclinedError: 402 insufficient funds'")
+        page.get_by_label("Select all").check()
+        confirm(page, "Send selected again")
+        expect(page.get_by_role("status")).to_contain_text("Queued 30 effects")
+
+        assert [bank.run().exit_status for _ in range(2)] == [0, 0]
+        assert Counter(bank.paid) == {(name, 1): 1 for name in names}
+        page.reload()
+        expect(page.get_by_role("main")).to_contain_text("No action required")
 
 
 def test_saga_whose_refund_was_declined_is_undone_once_the_refund_is_made_by_hand(

@@ -18,7 +18,7 @@ from journal._ops.reports import details, labels
 from journal._ops.reports.effect_states import ADVICE, state_of
 from journal._ops.reports.journal_problems.survey import Survey, omitted, unlisted
 from journal._ops.reports.permanent_failures import IN_DOUBT_ADVICE, REPEATED_ADVICE, UNWANTED_ADVICE, find_failures
-from journal._ops.reports.remedies import to_resolve
+from journal._ops.reports.remedies import to_resend_groups, to_resolve
 from journal._ops.reports.waiting import failures_max
 from journal.values.admin import EffectDetail
 from journal.values.problems import Problem, Remedy
@@ -95,6 +95,8 @@ def _describe_of_consumer(
         positions = (state.record.event_position for state in states[:limit])
         events = ({"name": name, "position": position} for position in positions if position not in parked)
         remedies += (Remedy("dismiss_event", purpose, event, "not needed") for event in events)
+        if len(states) > 1:
+            remedies[:0] = to_resend_groups(survey.store, survey.indexes, name, "effect")
     return Problem(
         "permanent-failure",
         f"Permanent failures ({'at least ' if is_cut else ''}{len(states):,}, not retried)",
