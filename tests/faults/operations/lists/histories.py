@@ -27,6 +27,12 @@ SITUATIONS = (
     "rows dismissed by the operator",
     "wrong files",
     "outdated files",
+    "outdated exports that never ran",
+    "removals of unknown rows",
+    "pruned effects",
+    "forgotten versions",
+    "corrected keys",
+    "runs with the exit status 0",
     "restores",
 )
 
@@ -58,7 +64,8 @@ class World:
         self.has_restore = seed % RESTORE_PERIOD == RESTORE_PERIOD - 1
         self.log_path = directory / f"{seed}.log"
         self.logger = logging.Logger("script", logging.CRITICAL)  # noqa: LOG001 - not shared with other histories
-        name = list(PROGRAMS)[seed % len(PROGRAMS)]
+        # Every tenth seed runs on PostgreSQL, and those need each program too.
+        name = list(PROGRAMS)[(seed + seed // 10) % len(PROGRAMS)]
         self.program = PROGRAMS[name](self)
         self.model = Model(self.program)
         self.operator = Operator(self)
@@ -68,6 +75,7 @@ class World:
         self._backup = directory / f"{seed}.backup"
         self._concurrency = self.random.choice((1, 1, 1, 3))
         self._files = []  # those that a run has accepted
+        self._exports = []  # those that were saved, but replaced before the script ran
         self._left = ()
         self._finished = set()  # the rows that the last report has left out, and that haven't changed since
         self._calm_at = self.clock.now.timestamp()
@@ -91,6 +99,7 @@ class World:
             # The checklist leaves it to the operator to repeat a lost parking or dismissal, so none is lost here.
             self._run_night(may_intervene=night > restore_night)
             self.pass_time(self.random.choice((12, 20, 24)) * HOUR_SECONDS)
+            self._do_upkeep()
             if night == backup_night:
                 with self.open() as j:
                     j.store.backup(self._backup)
@@ -118,6 +127,13 @@ class World:
             self._run_script(self._choose_file(), kill, **limits)
             self.pass_time(chance.choice((1, HOUR_SECONDS)))
 
+    def _do_upkeep(self):
+        chance = self.random
+        if chance.random() < 0.15:
+            self.operator.prune(chance.choice((1, 48)))
+        if chance.random() < 0.15:
+            self.operator.forget(chance.choice((1, 48)), with_streams=chance.random() < 0.2)
+
     def _set_faults(self, fault_share, outage_share):
         for provider in self.program.providers.values():
             provider.fault_share = fault_share
@@ -131,14 +147,29 @@ class World:
         for row_id in list(operator.rows):
             if chance.random() < (0.08 if row_id in self._finished else 0.25):
                 operator.edit_row(row_id)
+        if chance.random() < 0.12:
+            self._remove_unknown_row()
+
+    def _remove_unknown_row(self):
+        """Add a row, export the list, and remove the row again before the script has seen it."""
+        row_id = self.operator.add_row()
+        self._exports.append(self._save(self._right_rows()))
+        self.pass_time(1)
+        if not self.program.remove_missing or self.random.random() < 0.5:
+            self.operator.rows[row_id] = None
+            self.counts["removals of unknown rows"] += 1
+        else:  # A complete export may simply lack the row. Then only its date keeps the row out.
+            del self.operator.rows[row_id]
 
     def _choose_file(self):
         chance, rows = self.random, self._right_rows()
-        kind = chance.choice(("right",) * 7 + ("short", "old", "other rows", "other data", "other columns"))
+        kind = chance.choice(("right",) * 7 + ("short", "old", "export", "other rows", "other data", "other columns"))
         if kind == "right" or not self._files:
             return self._save(rows)
         self.counts["wrong files"] += 1
-        if kind == "old":
+        if kind == "export" and self._exports:
+            return chance.choice(self._exports[-2:])
+        if kind in ("old", "export"):
             return chance.choice(self._files)
         some = chance.sample(list(rows), (len(rows) + 1) // 2)
         strangers = [f"other-{number}" for number in chance.sample(range(4), 2)]
@@ -152,13 +183,13 @@ class World:
         return self._save({row_id: {"name": row_id} for row_id in some[:1] + strangers[:1]})
 
     def _right_rows(self):
-        """Return the list. A sync leaves out its removed rows, but keeps one, because an empty file is refused."""
+        """Return the list. A sync omits the removed rows that it knows, but keeps a row: an empty file is refused."""
         rows = self.operator.rows
         if not self.program.remove_missing:
             return dict(rows)
         if not any(rows.values()):
             self.operator.add_row()
-        return {row_id: data for row_id, data in rows.items() if data}
+        return {row_id: data for row_id, data in rows.items() if data or row_id not in self.model.rows}
 
     def _save(self, rows):
         return File(rows, self.clock.now.timestamp())
@@ -187,6 +218,7 @@ class World:
         else:
             self._left = report.left
             self._finished = model.rows.keys() - {each.id for each in report.left}
+            self.counts["runs with the exit status 0"] += report.exit_status == 0
             self.counts.update(f"{each.state} rows" for each in report.left)
             self.log("\n    ".join(["it leaves", *map(str, report.left)]))
             model.check_report(report, is_calm=is_calm)
@@ -198,6 +230,7 @@ class World:
 
     def _expect_refusal(self, file):
         self.counts["outdated files"] += 1
+        self.counts["outdated exports that never ran"] += file not in self._files
         self.model.given = {}
         self._left = ()
         with contextlib.suppress(ValueError):
@@ -221,6 +254,10 @@ class World:
             self._run_script(self._save(self._right_rows()))
             if not self._left:
                 break
+            # A new key would strand an attempt under the old one, so this waits until nothing else is left.
+            if all(item.state == "stuck" and self.model.has_unsendable_edit(item.id) for item in self._left):
+                self.operator.put_version_into_key()
+                continue
             for item in self._left:
                 self.operator.follow(item)
         self.model.require(not self._left, "the remedies don't finish a row", *self._left)

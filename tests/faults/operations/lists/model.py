@@ -24,6 +24,7 @@ class Row:
         requested_at: When a provider was last sent a request for it.
         has_lost_request: Whether a restore has lost the record of such a request.
         is_restored: Whether it was stored before a restore.
+        may_lack_history: Whether upkeep has run since a provider carried out a request for it.
         hold: "parked" or "dismissed", if an operator has stopped it.
     """
 
@@ -36,6 +37,7 @@ class Row:
     requested_at: int = 0
     has_lost_request: bool = False
     is_restored: bool = False
+    may_lack_history: bool = False
     hold: str | None = None
 
 
@@ -55,6 +57,8 @@ class Model:
         self._program = program
         self._is_sync = isinstance(program, Sync)
         self._was_unanswered = {}
+        self._exported_at = 0  # the date of the newest file that claimed to have every row
+        self._has_versions = self._is_sync and program.has_version
 
     def require(self, condition, violation, *details):
         if not condition:
@@ -63,8 +67,8 @@ class Model:
     # Files
 
     def is_outdated(self, file):
-        """Return whether a file would undo a change from a newer one."""
-        return any(row.changed_at > file.saved_at for _, row, _ in self._changes(file))
+        """Return whether a file would undo a change from a newer one, or differs from a newer complete export."""
+        return any(max(row.changed_at, self._exported_at) > file.saved_at for _, row, _ in self._changes(file))
 
     def begin_run(self, file, *, is_new):
         """Note a file. It changes nothing if it is outdated, or is only given again after a restore."""
@@ -73,13 +77,15 @@ class Model:
         for row_id, row, data in self._changes(file) if is_new else ():
             row.data, row.change, row.changed_at = data, row.change + 1, file.saved_at
             self.rows[row_id] = row
+        if self._program.remove_missing:
+            self._exported_at = max(self._exported_at, file.saved_at)
 
     def _with_removals(self, file):
         return dict.fromkeys(self.rows if self._program.remove_missing else ()) | file.rows
 
     def _changes(self, file):
         rows = [(row_id, self.rows.get(row_id, Row()), data) for row_id, data in self._with_removals(file).items()]
-        return [(row_id, row, data) for row_id, row, data in rows if row.data != data]
+        return [(row_id, row, data) for row_id, row, data in rows if row.data != data or not row.change]
 
     def doubt_unfinished_rows(self, finished):
         for row_id in self.rows.keys() - finished:
@@ -92,6 +98,10 @@ class Model:
             row.is_restored = True
             if row.has_lost_request:  # Until its row asks for it again, only the status lists a lost attempt.
                 row.unanswered.clear()
+
+    def note_upkeep(self):
+        for row_id, row in self.rows.items():
+            row.may_lack_history = any(each.entries(row_id) for each in self._program.providers.values())
 
     # Requests
 
@@ -132,8 +142,10 @@ class Model:
     def is_done(self, row_id):
         """Return whether everything has happened that the row's latest version asks for."""
         row = self.rows[row_id]
-        if self._is_sync:
+        if self._has_versions:
             return any(each.change == row.change for each in self._program.crm.entries(row_id)[-1:])
+        if self._is_sync:
+            return self._books_match(row_id, row.data)
         return row.data is None or (self._is_paid(row_id) and bool(self._program.mailer.entries(row_id)))
 
     def _is_paid(self, row_id):
@@ -144,6 +156,35 @@ class Model:
         has_payout = not self._is_sync and self._program.bank.entries(row_id)
         return bool(has_payout) and is_complete(self.rows[row_id].data) and not self._is_paid(row_id)
 
+    def has_unsendable_edit(self, row_id):
+        """Return whether a sync whose key lacks the version has used up that key for an earlier version.
+
+        Changing the row back makes that harmless, but only until upkeep may have deleted what was sent.
+        """
+        if not self._is_sync or self._program.has_version:
+            return False
+        row = self.rows[row_id]
+        is_used_up = any(each.change != row.change for each in self._program.crm.entries(row_id))
+        return is_used_up and (row.may_lack_history or not self.is_done(row_id))
+
+    def _books_match(self, row_id, data):
+        """Compare the books with a row of a file. Removing a payout takes nothing back, and nor does a new address."""
+        program = self._program
+        if data is None and not self._is_sync:
+            return True
+        if data is not None and not is_complete(data):
+            return False
+        if self._is_sync:
+            return [each.payload for each in program.crm.entries(row_id)[-1:]] == [program.payload(program.crm, data)]
+        payouts = [each.payload for each in program.bank.entries(row_id)]
+        return payouts == [program.payload(program.bank, data)] and len(program.mailer.entries(row_id)) == 1
+
+    def _check_books(self):
+        """Check what the exit status 0 promises about the file. An operator has taken over each dismissed row."""
+        for row_id, data in self.given.items():
+            is_right = self.rows[row_id].hold == "dismissed" or self._books_match(row_id, data)
+            self.require(is_right, "the exit status is 0, but the books differ from the file", row_id, data)
+
     # Reports
 
     def check_report(self, report, *, is_calm):
@@ -153,6 +194,8 @@ class Model:
         self.require(left.keys() <= self.rows.keys(), "reported an unknown row", report)
         exit_status = 1 if any(each.needs_operator for each in report.left) else 75 if left else 0
         self.require(report.exit_status == exit_status, "wrong exit status", report)
+        if report.exit_status == 0:
+            self._check_books()
 
         for row_id, row in self.rows.items():
             item = left.get(row_id)
@@ -179,10 +222,11 @@ class Model:
         can_ask_again = all(provider.remembers_key(row_id) for provider in row.unanswered if not provider.has_lookup)
         is_open = is_doubted or not is_done
         is_broken = row.data is not None and not is_complete(row.data)
+        cannot_be_sent = (is_open and is_broken) or self.has_unsendable_edit(row_id)
         truths = {
             None: not is_unknown and (row.hold == "dismissed" or is_done),
-            "waiting": is_open and not is_calm,
-            "stuck": is_open and (not is_calm or (is_broken and row_id in self.given)),
+            "waiting": (is_open or cannot_be_sent) and not is_calm,
+            "stuck": (is_open and not is_calm) or (cannot_be_sent and row_id in self.given),
             "missing": is_open and can_ask_again and row_id not in self.given,
             "rejected": not is_done and not is_unknown and row.rejected_change == row.change,
             "changed": self.was_paid_differently(row_id),

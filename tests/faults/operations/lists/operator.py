@@ -1,6 +1,8 @@
 """An operator who keeps the list, follows the remedies of the report, and tells the truth about the books."""
 
+import contextlib
 import itertools
+from datetime import timedelta
 
 import journal
 from journal import Accepted, NotPerformed
@@ -34,7 +36,9 @@ class Operator:
         return {"account": value("account"), "cents": next(self._numbers), "email": value("email")}
 
     def add_row(self):
-        self.rows[f"row-{next(self._numbers)}"] = self.new_data()
+        row_id = f"row-{next(self._numbers)}"
+        self.rows[row_id] = self.new_data()
+        return row_id
 
     def edit_row(self, row_id):
         """Change one cell, remove the row, or put back an earlier version."""
@@ -58,6 +62,8 @@ class Operator:
         match item.state:
             case "stuck" if differs_from_logs(item):
                 self._review_change(item)
+            case "stuck" if world.model.has_unsendable_edit(item.id):
+                self.rows[item.id] = world.program.crm.entries(item.id)[-1].payload
             case "missing" | "stuck" if item.id not in self.rows:  # It came from a wrong file.
                 self.rows[item.id] = None
             case "rejected" if data is None:
@@ -71,6 +77,11 @@ class Operator:
                 self._resolve(item)
             case "parked":
                 self._end_parking(item)
+
+    def put_version_into_key(self):
+        self._world.log("the operator puts the version into the key")
+        self._world.counts["corrected keys"] += 1
+        self._world.program.has_version = True
 
     def _change_back(self, row_id):
         paid = self._world.program.bank.entries(row_id)[0].payload
@@ -132,6 +143,29 @@ class Operator:
                 return
         world.log(f"the operator has {row.hold} {item.id}")
         world.counts[f"rows {row.hold} by the operator"] += 1
+
+    # Upkeep, which must not change what a list sends or refuses
+
+    def prune(self, hours):
+        world = self._world
+        with world.open() as j:
+            count = j.store.prune_effects(older_than=timedelta(hours=hours))
+        world.model.note_upkeep()
+        world.log(f"{count} effects are pruned after {hours} hours")
+        world.counts["pruned effects"] += count
+
+    def forget(self, hours, *, with_streams):
+        """Forget old versions. A list refuses `with_streams`, so the operator then leaves it out."""
+        world = self._world
+        with world.open() as j:
+            if with_streams:
+                with contextlib.suppress(ValueError):
+                    j.store.forget_events("", older_than=timedelta(hours=hours), with_streams=True)
+                    world.model.require(False, "accepted with_streams")
+            count = j.store.forget_events("", older_than=timedelta(hours=hours)).events
+        world.model.note_upkeep()
+        world.log(f"{count} versions are forgotten after {hours} hours")
+        world.counts["forgotten versions"] += count
 
     # A restore
 

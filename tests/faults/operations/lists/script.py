@@ -54,11 +54,16 @@ class Payouts:
 
 
 class Sync:
-    """Copies each change to a CRM, including the removal of any row that the file lacks."""
+    """Copies each change to a CRM, including the removal of any row that the file lacks.
+
+    Attributes:
+        has_version: Whether its key has the row's version. Without that, it can only send one version of each row.
+    """
 
     remove_missing = 100
 
-    def __init__(self, world):
+    def __init__(self, world, *, has_version):
+        self.has_version = has_version
         self.crm = Provider("crm", world, has_lookup=True)
         self.providers = {"crm": self.crm}
 
@@ -66,10 +71,11 @@ class Sync:
         return data and {name: data[name] for name in ("account", "cents", "email")}
 
     def intents(self, row):
+        key = ("crm", row.id, row.version) if self.has_version else ("crm", row.id)
         yield Intent(
-            ("crm", row.id, row.version),
-            partial(self.crm.send, row.id, self.payload(self.crm, row.data), row.version),
-            reconcile=partial(self.crm.look_up, row.id, row.version),
+            key,
+            partial(self.crm.send, row.id, self.payload(self.crm, row.data), key[-1]),
+            reconcile=partial(self.crm.look_up, row.id, key[-1]),
             permanent=RejectedError,
             provider="crm",
         )
@@ -78,7 +84,8 @@ class Sync:
 PROGRAMS = {
     "payouts with a lookup": partial(Payouts, has_keys=False, has_lookup=True),
     "payouts with keys": partial(Payouts, has_keys=True, has_lookup=False),
-    "sync": Sync,
+    "sync": partial(Sync, has_version=True),
+    "sync without versions": partial(Sync, has_version=False),
 }
 
 

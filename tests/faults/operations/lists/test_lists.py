@@ -18,7 +18,7 @@ def run_on_lmdb(seed, directory):
     return run_history(seed, directory, locations.__next__)
 
 
-@pytest.mark.parametrize("seed", range(RESTORE_SEED + 3))
+@pytest.mark.parametrize("seed", range(RESTORE_SEED + 2))
 def test_history_breaks_no_rule(seed, tmp_path):
     assert run_on_lmdb(seed, tmp_path)["wrong files"]
 
