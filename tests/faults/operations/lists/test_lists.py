@@ -4,7 +4,8 @@ import itertools
 
 import pytest
 
-from journal._rows import changes, running
+from journal._ops.retention import pruning
+from journal._rows import dates, edits, running
 from journal._rows.gate import RowGate
 from tests.faults.operations.lists.histories import RESTORE_PERIOD, run_history
 from tests.faults.operations.lists.model import ViolationError
@@ -34,7 +35,9 @@ def test_history_with_a_restore_breaks_no_rule_on_postgres(tmp_path, new_postgre
     [
         pytest.param(RowGate, "_is_given", lambda *_: True, "sent unasked", id="absent-rows-are-sent"),
         pytest.param(RowGate, "_is_carried_on", lambda *_: always(), "sent stale", id="outdated-request-is-repeated"),
-        pytest.param(changes, "_check_not_older", lambda *_: None, "sent|accepted an outdated", id="as-of-is-ignored"),
+        pytest.param(dates, "_is_newer", lambda *_: False, "sent|accepted an outdated", id="as-of-is-ignored"),
+        pytest.param(edits, "check_sent", lambda *_: None, "not reported|the exit status", id="edit-is-passed"),
+        pytest.param(pruning, "has_list", lambda _: False, "not reported|the exit status", id="request-is-pruned"),
         pytest.param(running, "describe_rows", lambda *_: [], "not reported", id="report-is-empty"),
     ],
 )
