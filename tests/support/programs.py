@@ -33,6 +33,11 @@ def logrotate() -> str:
     return path or _missing("`logrotate` is missing; run `apt-get install logrotate`")
 
 
+def ssconvert() -> str:
+    """Return the path of Gnumeric's command, which opens a file as a spreadsheet and saves it."""
+    return shutil.which("ssconvert") or _missing("`ssconvert` is missing; run `apt-get install gnumeric`")
+
+
 def promtool() -> str:
     """Return the path of Prometheus's tool for checking rules."""
     return shutil.which("promtool") or _missing("`promtool` is missing; run `apt-get install prometheus`")

@@ -6,16 +6,19 @@ import io
 import re
 import sys
 from collections.abc import Generator, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 
 ROUNDED = re.compile(r"\d([.,]\d+)?E\+\d+", re.IGNORECASE)
+reader = partial(csv.reader, skipinitialspace=True)
 
 
 def read_sheet(
-    path: Path, columns: Sequence[str]
+    path: Path, columns: Sequence[str], *, others: bool = False
 ) -> Iterator[tuple[str, dict[str, str]]]:
     """Yield each row's place in the file, and its cells in these columns.
 
+    With `others`, add the remaining cells, under their headings in lower case.
     If the file is damaged, exit with a message that names the line.
     """
     try:
@@ -23,20 +26,30 @@ def read_sheet(
     except UnicodeDecodeError:
         sys.exit(f'{path}: this isn\'t UTF-8. Save the file as "CSV UTF-8".')
     lines = io.StringIO(text, newline="").readlines()
-    start, delimiter, header = find_header(path, lines, columns)
-    for place, cells in split_rows(path, lines, start, delimiter):
+    delimiter, header = find_header(path, lines, columns)
+    rows = split_rows(path, lines, delimiter)
+    for place, cells in rows:  # Sorting a sheet can put data above the header.
+        if list(map(to_heading, cells)) == header:
+            break
+        if sum(map(bool, cells)) >= max(len(columns), 2) or "@" in str(cells):
+            sys.exit(
+                f"{place}: this looks like a row, but it's above the header. "
+                "Move it down, or delete it."
+            )
+    for place, cells in rows:
         if len(cells) != len(header):
             sys.exit(f"{place}: expected {len(header)} cells, not {cells}")
-        row = {name: cells[header.index(name.lower())] for name in columns}
+        row = {name: cells[header.index(to_heading(name))] for name in columns}
         for cell in row.values():
-            if "\t" in cell:
-                sys.exit(f"{place}: {cell!r} has a tab. Split the cell.")
+            if re.search(r"[\x00-\t\x0e-\x1f]", cell):
+                sys.exit(f"{place}: {cell!r} has a tab or a control character.")
             if ROUNDED.fullmatch(cell):
                 sys.exit(
                     f"{place}: a spreadsheet has rounded {cell}. Format the "
                     "column as text, and enter the original values again."
                 )
-        yield place, row
+        rest = dict(zip(header, cells, strict=True)) if others else {}
+        yield place, rest | row
 
 
 @contextlib.contextmanager
@@ -48,55 +61,42 @@ def exit_if_refused() -> Generator[None, None, None]:
         sys.exit(f"{type(error).__name__}: {error}")
 
 
+def to_heading(cell: str) -> str:
+    return " ".join(cell.lower().split())
+
+
 def find_header(
     path: Path, lines: list[str], columns: Sequence[str]
-) -> tuple[int, str, list[str]]:
-    """Return the header's line number, its delimiter and its names."""
-    for number, line in enumerate(lines, 1):
-        for delimiter in ",;\t":
-            header = split_line(line.lower(), delimiter)
-            if all(header.count(name.lower()) == 1 for name in columns):
-                check_title(path, lines[: number - 1], delimiter, len(columns))
-                return number, delimiter, header
+) -> tuple[str, list[str]]:
+    """Return the delimiter and the headings, from the first 100 lines."""
+    for delimiter in ",;\t":
+        for cells in reader(lines[:100], delimiter=delimiter):
+            header = list(map(to_heading, cells))
+            if all(header.count(to_heading(name)) == 1 for name in columns):
+                return delimiter, header
     sys.exit(
         f"{path}: no header has each of these columns once: "
         f'{", ".join(columns)}. Add one, and save the file as "CSV UTF-8".'
     )
 
 
-def check_title(
-    path: Path, lines: list[str], delimiter: str, width: int
-) -> None:
-    """Refuse data above the header, where sorting a sheet can put it."""
-    for number, line in enumerate(lines, 1):
-        filled = sum(map(bool, split_line(line, delimiter)))
-        if filled >= max(width, 2) or "@" in line:
-            sys.exit(
-                f"{path}, line {number}: this looks like a row, but it's above "
-                "the header. Move it down, or delete it."
-            )
-
-
-def split_line(line: str, delimiter: str) -> list[str]:
-    cells = next(csv.reader([line], delimiter=delimiter))
-    return [cell.strip() for cell in cells]
-
-
 def split_rows(
-    path: Path, lines: list[str], start: int, delimiter: str
+    path: Path, lines: list[str], delimiter: str
 ) -> Iterator[tuple[str, list[str]]]:
-    """Yield the place and the cells of each filled row below line `start`."""
-    reader = csv.reader(lines[start:], delimiter=delimiter, strict=True)
-    while start + reader.line_num < len(lines):
-        place = f"{path}, line {start + reader.line_num + 1}"
+    """Yield the place and the cells of each filled row."""
+    rows = reader(lines, delimiter=delimiter, strict=True)
+    while (start := rows.line_num) < len(lines):
+        place = f"{path}, line {start + 1}"
         unclosed = f"{place}: a quote isn't closed. Close it, or delete it."
         try:
-            cells = [cell.strip() for cell in next(reader)]
+            cells = [cell.strip() for cell in next(rows)]
         except csv.Error:
             sys.exit(unclosed)
         # A second stray quote closes the first, and hides the rows in between.
-        inner = [line for cell in cells for line in cell.splitlines()[1:]]
-        if any(line.count(delimiter) >= len(cells) - 1 > 0 for line in inner):
+        # Unlike a line of a postal address, each of them has the row's "@".
+        own, has_email = lines[start : rows.line_num], "@" in str(cells)
+        alike = [line for line in own if ("@" in line) == has_email]
+        if sum(line.count(delimiter) >= len(cells) - 1 for line in alike) > 1:
             sys.exit(unclosed)
         if any(cells):
             yield place, cells

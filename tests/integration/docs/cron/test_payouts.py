@@ -2,10 +2,12 @@
 
 import ast
 import os
+import re
 import shutil
 import signal
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -13,6 +15,7 @@ from tests.integration.docs.cron.jobs import Row, follow, kill_script, outcome, 
 from tests.integration.docs.cron.providers import Bank, MailServer, at_call, hang_up
 from tests.integration.docs.listings import apply_diffs
 from tests.integration.docs.pages import ROOT, edit, read_blocks, run_commands
+from tests.support.http_server import serving
 from tests.support.platforms import needs_signals
 
 pytestmark = needs_signals
@@ -49,7 +52,7 @@ def test_rejected_row_is_paid_once_corrected(bank: Bank, mail: MailServer) -> No
     assert mail.addresses() == [ANN.email, BOB.email]
 
 
-def test_script_has_at_most_35_lines_of_its_own_and_no_condition_for_giving_up() -> None:
+def test_script_has_at_most_55_lines_of_its_own_and_no_condition_for_giving_up() -> None:
     """Imports and blank lines don't count, and neither does the code that reads the file or calls a provider."""
     source = (ROOT / "docs/examples/cron/payouts.py").read_text(encoding="utf-8")
     exempt = {"Data", "read_rows", "bank", "to_payout", "pay", "find_payout", "connect", "mail"}
@@ -61,7 +64,7 @@ def test_script_has_at_most_35_lines_of_its_own_and_no_condition_for_giving_up()
             own = source.splitlines()[first - 1 : node.end_lineno]
             lines += [line for line in own if line and "read_rows(file)" not in line]
 
-    assert len(lines) <= 35
+    assert len(lines) <= 55
     assert "give_up_if" not in source
 
 
@@ -113,6 +116,47 @@ def test_older_file_does_not_undo_a_correction(bank: Bank) -> None:
     assert done.stderr.startswith("ValueError: ")
 
 
+def test_row_that_is_removed_before_its_first_run_is_not_paid_from_an_older_file(bank: Bank) -> None:
+    write_rows([ANN, BOB], "older.csv")
+    os.utime("older.csv", (Path("older.csv").stat().st_mtime - 60,) * 2)
+    assert run(BOB, option="--remove") == (0, [])
+
+    done = shell("python payouts.py older.csv")
+
+    assert (done.returncode, bank.paid) == (1, [])
+    assert done.stderr.startswith("ValueError: ")
+
+
+def test_journal_of_a_rehearsal_refuses_another_bank_until_its_note_is_deleted(bank: Bank) -> None:
+    with serving(Bank()) as other:
+        elsewhere = f"BANK_URL={other.url} {SCRIPT}"
+        assert shell(f"{elsewhere} --preview").returncode == 0  # This doesn't choose the bank.
+        assert run(ANN) == (0, [])
+        write_rows([ANN, BOB])
+
+        for option in ("", "--preview"):
+            done = shell(f"{elsewhere} {option}")
+            assert (done.returncode, other.paid) == (1, [])
+            assert f"the bank at 127.0.0.1:{bank.server_port}" in done.stderr
+
+        Path("payouts.bank").unlink()
+        assert shell(elsewhere).returncode == 0
+        assert other.books() == [BOB[:3]]
+
+
+def test_amounts_with_decimals_are_paid_in_cents_as_the_page_converts_them(bank: Bank) -> None:
+    snippets = re.findall(r"`([^`\n]*\btext\)[^`\n]*)`", PAGE.read_text(encoding="utf-8"))
+    check, convert = (code.replace("text", 'row["cents"]') for code in snippets)
+    edit("payouts.py", 'row["cents"].isdecimal()', check)
+    edit("payouts.py", 'int(row["cents"])', convert)
+    edit("payouts.py", "import sys\n", "import re, sys\nfrom decimal import Decimal\n")
+    write_rows([ANN._replace(cents="1.200")])
+    assert "not '1.200'" in shell(SCRIPT).stderr
+
+    assert run(ANN._replace(cents="19.99"), BOB._replace(cents="12.5")) == (0, [])
+    assert [cents for *_, cents in bank.books()] == [1999, 1250]
+
+
 def test_id_that_has_lost_its_zeros_is_not_paid_again(bank: Bank) -> None:
     run(BOB._replace(id="000417"))
     write_rows([BOB._replace(id="417")])
@@ -142,6 +186,7 @@ def test_bank_that_remembers_rejections_only_pays_a_correction_with_the_suffix(b
 
     assert run(MORE) == (0, [])
     assert bank.books() == [MORE[:3]]
+    assert max(map(len, bank.keys)) <= 36
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,7 @@ class Crm(ThreadingHTTPServer):
 
     Attributes:
         requests: The changes in each request that has asked for any.
+        lookups: The IDs in each request that has only read.
         applied: Each change that was made, in order.
         faults: Each of these takes the place of `apply` for one request, which is then answered with 503.
     """
@@ -26,6 +27,7 @@ class Crm(ThreadingHTTPServer):
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.contacts: dict[str, Any] = {}
         self.requests: list[Changes] = []
+        self.lookups: list[list[str]] = []
         self.applied: list[tuple[str, Any]] = []
         self.faults: list[Callable[[Changes], object]] = []
 
@@ -48,6 +50,7 @@ class CrmHandler(BaseHTTPRequestHandler):
     server: Crm
 
     def do_GET(self) -> None:
+        self.server.lookups.append(self.refs())
         contacts = self.server.contacts.copy()
         self.answer(200, {ref: contacts[ref] for ref in self.refs() if ref in contacts})
 

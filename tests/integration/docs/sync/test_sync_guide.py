@@ -139,6 +139,29 @@ def test_rows_share_requests_of_at_most_concurrency_rows(crm):
     assert 1 < max(map(len, crm.requests)) <= 10
 
 
+@both_scripts
+def test_rate_limit_admits_one_row_with_both_of_its_requests(crm, script):
+    edit(script, OPEN, f'{OPEN}, rate_limits={{"crm": 1 / 3600}}')
+    edit(script, "intents=pushes,", "intents=pushes, timeout=1,")
+
+    while not crm.requests:  # On a busy machine, the timeout can pass before the first attempt.
+        assert run(script, MANY) == 75
+
+    assert [len(each) for each in (*crm.lookups, *crm.requests)] == [1, 1]
+
+
+def test_longer_window_throttles_batches_without_splitting_them(crm):
+    edit("batcher.py", "WINDOW_SECONDS = 0.1", "WINDOW_SECONDS = 0.5")
+    edit(BULK, "concurrency=50", "concurrency=4")
+    started = time.monotonic()
+
+    assert run(BULK, MANY) == 0
+
+    # A slow machine only makes this easier to meet.
+    assert len(crm.lookups) + len(crm.requests) <= (time.monotonic() - started) * 2 / 0.5
+    assert max(map(len, crm.requests)) > 1
+
+
 @pytest.mark.parametrize("share", [0, 0.5, 1], ids=["none", "half", "all"])
 def test_failed_bulk_request_only_repeats_the_rows_that_did_not_arrive(crm, share):
     shorten_grace(BULK)
