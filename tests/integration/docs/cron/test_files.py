@@ -1,6 +1,7 @@
 """Give both scripts files as people and spreadsheets save them. The scripts run in this process, which is faster."""
 
 import contextlib
+import csv
 import io
 import os
 import runpy
@@ -233,8 +234,11 @@ LONG_ID = "12345678901234567"  # Some builds of Gnumeric keep all of its digits.
 @pytest.mark.parametrize("ids", [*([each] for each in CHANGED_IDS), [LONG_ID], [*CHANGED_IDS, LONG_ID]], ids=" ".join)
 def test_file_that_a_real_spreadsheet_has_saved_pays_nobody_twice(run: Script, bank: Bank, ids: list[str]) -> None:
     everyone = ["ann", *ids, "bob"]
-    lines = [f"{id_},DE0{number},100,payee{number}@example.com\n" for number, id_ in enumerate(everyone)]
-    assert run(HEADER + "".join(lines)) == 0
+    original = io.StringIO()
+    csv.writer(original, lineterminator="\n").writerows(
+        [id_, f"DE0{number}", 100, f"payee{number}@example.com"] for number, id_ in enumerate(everyone)
+    )
+    assert run(HEADER + original.getvalue()) == 0
     environment = os.environ | {"LC_ALL": "C.UTF-8"}
     for files in (["list.csv", "list.xlsx"], ["list.xlsx", "saved.csv"]):
         subprocess.run([programs.ssconvert(), *files], env=environment, check=True)
