@@ -117,13 +117,14 @@ def test_older_file_does_not_undo_a_correction(bank: Bank) -> None:
 
 
 def test_row_that_is_removed_before_its_first_run_is_not_paid_from_an_older_file(bank: Bank) -> None:
+    run(ANN)
     write_rows([ANN, BOB], "older.csv")
     os.utime("older.csv", (Path("older.csv").stat().st_mtime - 60,) * 2)
     assert run(BOB, option="--remove") == (0, [])
 
     done = shell("python payouts.py older.csv")
 
-    assert (done.returncode, bank.paid) == (1, [])
+    assert (done.returncode, bank.books()) == (1, [ANN[:3]])
     assert done.stderr.startswith("ValueError: ")
 
 
