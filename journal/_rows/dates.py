@@ -48,12 +48,16 @@ def read_list_date(reader: storage.Reader) -> int:
 
 def check_not_older(row_id: str, last: OperationRecord | None, listed_at: int, *, as_of: int, now: int) -> None:
     """Raise `ValueError` if a file may not change a row, whose latest version is `last`."""
-    changed_at = int(decode_metadata(last.metadata).get(AS_OF, 0)) if last else 0
-    if any(_is_newer(date, as_of, now) for date in (changed_at, listed_at)):
+    if any(_is_newer(date, as_of, now) for date in (_date_of(last) if last else 0, listed_at)):
         raise ValueError(
             f"these rows would undo what a newer file has said about {row_id!r}, so nothing was done. "
             "Copy the rows that you still want into the newer file, and pass that."
         )
+
+
+def _date_of(version: OperationRecord) -> int:
+    """Return a version's `as_of`, or 0. If that was deleted with the data, return the latest it can have been."""
+    return int(decode_metadata(version.metadata).get(AS_OF, 0)) if version.payload else version.at
 
 
 def date_list(as_of: int, now: int) -> Steps[None]:

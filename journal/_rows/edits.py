@@ -37,6 +37,8 @@ def check_sent(schema: Schema, event: Committed, reused: Sequence[EffectCall], r
 def _read_sender(reader: storage.Reader, row_id: str, call: EffectCall) -> int:
     """Return the position of the version that has sent an effect, or 0 if that isn't known."""
     closed, tombstone, _ = reader.get(ledger.row_keys(call.encoded_key))
-    if tombstone is not None:  # It keeps no event, but it stands where the effect has succeeded.
-        return reader.last_operation(row_id, tombstone.position)
-    return closed.record.event_position if closed else 0
+    if tombstone is None:
+        return closed.record.event_position if closed else 0
+    # A tombstone keeps no event, and a lookup can succeed after later edits. It's only clear if none came before.
+    earlier = [each for each in reading.envelopes(reader, row_id, 0) if each.position < tombstone.position]
+    return earlier[0].position if [each.sequence for each in earlier] == [1] else 0

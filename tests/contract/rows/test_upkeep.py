@@ -171,14 +171,16 @@ def test_changed_amount_does_not_count_as_paid_after_upkeep(payouts, delete):
     assert (payouts.left(file_of("a", 9900)), payouts.paid) == ({"a": "changed"}, [("a", 1200)])
 
 
-def test_forgotten_row_is_not_pushed_again(sync):
-    sync.run({"a": 1}, as_of=sync.now)
+def test_forgotten_row_is_neither_pushed_again_nor_changed_by_an_older_file(sync):
+    monday = sync.now
+    sync.run({"a": 1}, as_of=monday)
     sync.clock.advance(HOUR)
 
     with pytest.raises(ValueError, match="with_streams"):
         forget(sync.j, with_streams=True)
     assert forget(sync.j).events == 1
 
+    assert "newer" in sync.refusal({"a": 0}, as_of=monday - 1)
     assert (sync.left({"a": 1}, as_of=sync.now), sync.pushed) == ({}, [("a", 1)])
     assert not list(sync.j.store.verify())
 
