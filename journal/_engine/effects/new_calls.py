@@ -53,6 +53,7 @@ def new_call(
         returns=ctx.codec.json if returns is None else ctx.codec.of(returns, "returns"),
         retry_failed=retry_failed,
         can_give_up=can_give_up,
+        may_be_limited=options.provider is not None and ctx.rates.may_limit(options.provider, ctx.monotonic()),
         origin=origin,
     )
 

@@ -11,6 +11,7 @@ from journal._base.primitives.requests import Steps
 from journal._base.storage import Conflict, Guards, Receipt, Write
 from journal._engine.effects.preconditions import Preconditions
 from journal.values import Committed
+from recovery.rates import Limit
 from recovery.stream_reads import StreamRead
 
 
@@ -43,7 +44,7 @@ class Origin(msgspec.Struct, frozen=True, kw_only=True):
     check_correction: Callable[..., Guards] = lambda *_: {}
     may_follow_decline: Callable[..., bool] = lambda *_: False
     enter: Callable[..., bool] | None = None
-    take_permit: Callable[[str | None, float], bool] | None = None
+    take_permit: Callable[[str | None, Limit, float], bool] | None = None
 
     def commit(self, write: Write) -> Steps[Receipt | Conflict]:
         """Commit a write that begins or continues an effect. See `Preconditions.commit`."""

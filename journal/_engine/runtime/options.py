@@ -5,8 +5,10 @@ from __future__ import annotations
 import math
 import os
 import time
+from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from functools import partial
+from typing import Any, Final
 
 import msgspec
 
@@ -15,6 +17,7 @@ from journal._backends.memory import MemoryStore
 from journal._base import storage
 from journal._base.primitives.validation import check_bool, check_choice, check_function, check_int, check_time
 from journal._base.support.imports import late_import
+from journal._base.support.marks import ONLY_ITS_EVENT, add_mark
 from journal._base.support.sizes import MAP_BYTES_MAX, MAP_BYTES_MIN
 from journal._engine.effects.options import provider_name
 from journal._engine.log import hooks
@@ -22,7 +25,11 @@ from journal._engine.log.tag_declarations import Tag
 from journal._engine.logging.log_writer import check_logger
 from journal._engine.runtime.paths import check_directory, is_postgres_url, requiring_postgres
 from journal._engine.runtime.type_check import CheckTypes
+from recovery.rates import Rates
 from recovery.retry import Duration
+
+_RATE_MIN: Final = 1 / 86_401
+"""One request a day, with room for the rounding of `1 / 24 / 60 / 60`."""
 
 
 class OpenOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -46,7 +53,7 @@ class OpenOptions(msgspec.Struct, frozen=True, kw_only=True):
     grace: Duration
     uncertain_after_grace: bool
     run_timeout: Duration | None
-    rate_limits: Mapping[str, float] | None
+    rate_limits: Rates | None
     inline_reconcile: bool
     enc_hook: Callable[[Any], Any] | None
     dec_hook: Callable[[Any, Any], Any] | None
@@ -94,26 +101,53 @@ def checked_clock(clock: Callable[[], int]) -> Callable[[], int]:
     return lambda: check_time(clock(), "the result of clock")
 
 
-def checked_rates(rate_limits: object) -> dict[str, float]:
-    """Return the requests per second for each provider, or raise `TypeError` or `ValueError`."""
+def checked_rates(rate_limits: object) -> Rates:
+    """Return the requests per second for each provider, or raise `TypeError` or `ValueError`.
+
+    For a function, return one that checks each answer.
+    """
     if rate_limits is None:
         return {}
+    if callable(rate_limits):
+        check_function(rate_limits, "rate_limits", ("provider",))
+        return partial(_ask_rate, rate_limits)
     if not isinstance(rate_limits, Mapping):
         raise TypeError(
-            f"rate_limits must map providers to requests per second, as in {{'sms': 10}}, not {rate_limits!r:.80}"
+            "rate_limits must map providers to requests per second, as in {'sms': 10}, or be a function of the "
+            f"provider's name, not {rate_limits!r:.80}"
         )
-    rates = {}
-    for key, rate in rate_limits.items():
-        name = provider_name(key, "a key of rate_limits")
-        if not isinstance(rate, int | float) or isinstance(rate, bool):
-            raise TypeError(f"rate_limits[{name!r}] must be a number of requests per second, not {rate!r:.80}")
-        if not 0 < rate < math.inf:
-            raise ValueError(
-                f"rate_limits[{name!r}] must be finite and greater than 0, not {rate!r}. "
-                "If the provider has no limit, leave it out."
-            )
-        rates[name] = rate
-    return rates
+    rates = {provider_name(key, "a key of rate_limits"): rate for key, rate in rate_limits.items()}
+    if isinstance(rate_limits, defaultdict) or any("*" in name for name in rates):
+        raise ValueError(
+            "rate_limits only matches the exact names that it lists, so a name with '*' or a defaultdict wouldn't "
+            "limit any others. Pass a function, such as lambda name: 2 if name.startswith('shop:') else None."
+        )
+    return {name: _checked_rate(rate, f"rate_limits[{name!r}]", "leave it out") for name, rate in rates.items()}
+
+
+def _ask_rate(function: Callable[[str], object], provider: str) -> float | None:
+    """Return a provider's rate. An error names the provider, and doesn't delay the events of any other."""
+    subject = f"rate_limits({provider!r})"
+    try:
+        rate = function(provider)
+    except Exception as error:
+        raise add_mark(RuntimeError(f"{subject} raised {type(error).__name__}: {error}"), ONLY_ITS_EVENT) from error
+    try:
+        return None if rate is None else _checked_rate(rate, f"the result of {subject}", "return None")
+    except (TypeError, ValueError) as error:
+        add_mark(error, ONLY_ITS_EVENT)
+        raise
+
+
+def _checked_rate(rate: object, subject: str, without_limit: str) -> float:
+    if not isinstance(rate, int | float) or isinstance(rate, bool):
+        raise TypeError(f"{subject} must be a number of requests per second, not {rate!r:.80}")
+    if not _RATE_MIN <= rate < math.inf:
+        raise ValueError(
+            f"{subject} must be finite and at least one request a day (1 / 86_400), not {rate!r}. "
+            f"If the provider has no limit, {without_limit}."
+        )
+    return rate
 
 
 def open_store(options: OpenOptions, wait_timeout: float, now: Callable[[], int]) -> storage.Backend:

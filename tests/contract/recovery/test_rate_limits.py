@@ -4,6 +4,7 @@ import asyncio
 import math
 import random
 import threading
+from collections import defaultdict
 from enum import StrEnum
 from itertools import pairwise
 
@@ -476,7 +477,9 @@ def test_close_ends_the_wait(open_journal, options):
 @pytest.mark.parametrize(
     "rate_limits, error, message",
     [
-        *[({"sms": rate}, ValueError, "finite and greater than 0") for rate in (0, -1, math.nan, math.inf)],
+        *[({"sms": rate}, ValueError, "one request a day") for rate in (0, -1, 1 / 90_000, math.nan, math.inf)],
+        *[(rates, ValueError, "Pass a function") for rates in ({"shop:*": 2}, defaultdict(lambda: 2))],
+        *[(function, TypeError, "rate_limits") for function in (lambda: 2, asyncio.sleep)],
         *[({"sms": rate}, TypeError, "number of requests per second") for rate in (True, "10", None)],
         *[({name: 10}, TypeError, "a key of rate_limits must be a name") for name in (None, 1)],
         *[({name: 10}, ValueError, "a key of rate_limits must have") for name in ("", "a\nb", "x" * 65)],
@@ -488,6 +491,13 @@ def test_invalid_rate_limits_are_refused_before_the_journal_is_created(tmp_path,
         journal.open(tmp_path / "new", create=True, rate_limits=rate_limits)
 
     assert not (tmp_path / "new").exists()
+
+
+@pytest.mark.parametrize("rate", [1 / 86_400, 1 / 24 / 60 / 60, 1 / 60 / 60 / 24])
+def test_one_request_a_day_is_allowed(rate):
+    settled, _ = recover(Texts(), 1, rate)
+
+    assert settled.ran == 1
 
 
 def test_provider_may_be_an_enum():

@@ -102,8 +102,24 @@ def test_polls_are_spaced_by_their_providers_rate_limit(shop):
     assert times[-1] - began_at >= 3 / 50
 
 
-def test_poll_gives_its_worker_back_if_its_permit_is_far_away(shop):
-    shop.options["rate_limits"], polls = {"bank": 0.001}, []
+def test_poll_waits_until_its_rate_function_is_repaired(shop):
+    rates, polls = {}, []
+    shop.options["rate_limits"] = lambda name: rates[name]
+    orders = shop.release(approval(poll=shop.timed(polls), provider="bank"))
+    orders.start("1", Order())
+
+    orders.work()
+
+    assert polls == []
+    assert "rate_limits('bank') raised KeyError" in orders.get("1").error
+    rates["bank"] = 50
+    orders.work(after=DAY / 24)
+    assert len(polls) == 1
+
+
+@pytest.mark.parametrize("rate_limits", [{"bank": 0.001}, lambda _: 0.001], ids=["mapping", "function"])
+def test_poll_gives_its_worker_back_if_its_permit_is_far_away(shop, rate_limits):
+    shop.options["rate_limits"], polls = rate_limits, []
     orders = shop.release(approval(poll=shop.timed(polls), provider="bank"))
     for number in "12":
         orders.start(number, Order())

@@ -1,0 +1,154 @@
+"""A function as `rate_limits`, which gives each tenant their own limit. These tests run in virtual time."""
+
+import asyncio
+import gc
+
+import pytest
+
+from journal import Intent, Retry
+from recovery.rates import Limit
+from tests.contract.recovery.test_rate_limits import EACH_WALK, Texts, gaps, place, spaced
+from tests.contract.recovery.traffic import SLOW, Traffic, now
+from tests.support.virtual_time import run_in_virtual_time
+
+
+def with_rates(function):
+    traffic = Traffic()
+    traffic.open_options["rate_limits"] = function
+    return traffic
+
+
+def times(traffic, step):
+    return [call.at for call in traffic.calls[step]]
+
+
+@pytest.mark.slow
+def test_each_tenant_gets_its_rate_beside_a_slow_one():
+    rates = {f"shop:{number}": 1 + number % 2 for number in range(20)}
+    traffic = with_rates(lambda name: rates.get(name, 1))
+    traffic.replies["slow"] = SLOW
+    for name in ["slow", *rates]:
+        traffic.order(name, count=6)
+
+    traffic.run(8)
+
+    for name, rate in rates.items():
+        assert times(traffic, name)[0] < 0.3
+        assert gaps(times(traffic, name)[1:]) == [pytest.approx(1.05 / rate, abs=0.05 / rate + 1e-6)] * 4
+
+
+def test_none_means_no_limit_and_each_name_is_asked_once():
+    asked = []
+    traffic = with_rates(asked.append)
+    traffic.options["local"] = {"provider": None}
+    traffic.order("mail", "local", count=8)
+
+    traffic.run(1)
+
+    assert (len(traffic.done["local"]), asked) == (8, ["mail"])
+
+
+@pytest.mark.parametrize("before, after, gap", [(1, 0.25, 4), (None, 1, 1), (1, None, 0)])
+def test_new_rate_applies_after_a_minute(before, after, gap):
+    traffic = with_rates(lambda _: before if now() < 1 else after)
+    traffic.order("shop")
+    traffic.order("shop", count=3, at=61)
+
+    traffic.run(75)
+
+    assert gaps(times(traffic, "shop")[1:]) == pytest.approx([gap] * 2, rel=0.06, abs=0.03)
+
+
+@EACH_WALK
+@pytest.mark.parametrize(
+    "function, message",
+    [
+        (lambda name: {}[name], "rate_limits('sms') raised KeyError"),
+        (lambda _: "2", "the result of rate_limits('sms') must be a number"),
+        (lambda _: 0, "at least one request a day"),
+    ],
+    ids=["raises", "text", "zero"],
+)
+def test_faulty_function_fails_the_event_before_anything_is_recorded(function, message, options):
+    texts = Texts(permanent=(KeyError, RuntimeError, TypeError, ValueError), on_uncertain="continue")
+
+    async def main(j):
+        await place(j, 1)
+        return await j.recover("texts", intents=texts, **options), list(await j.unfinished())
+
+    settled, unfinished = run_in_virtual_time(main, rate_limits=function)
+
+    assert (texts.sent_at, unfinished, settled.stopped.reason) == ([], [], "failed")
+    assert message in str(settled.stopped.error)
+
+
+def test_fault_for_one_tenant_delays_no_other_and_its_events_run_after_a_repair():
+    traffic = with_rates(lambda name: 1 / 0 if name == "broken" and now() < 10 else 10)
+    traffic.order("mail", "broken")
+    traffic.order("broken", count=20)
+    traffic.order("shop", count=5, at=0.5, every=1)
+
+    traffic.run(30, retry=Retry(initial=4, maximum=4))
+
+    assert traffic.longest_wait("shop") < 0.1
+    assert (len(traffic.calls["mail"]), len(traffic.calls["broken"])) == (1, 21)
+    assert times(traffic, "broken")[0] >= 10
+
+
+def test_fault_for_the_second_effect_of_a_list_keeps_the_result_of_the_first():
+    def intents(event):
+        return [Intent(event.effect_key(name), Texts().send, provider=name) for name in ("mail", "broken")]
+
+    async def main(j):
+        await place(j, 1)
+        return await j.recover(0, intents=intents), list(await j.unfinished())
+
+    settled, unfinished = run_in_virtual_time(main, rate_limits={"mail": None}.__getitem__)
+
+    assert (settled.ran, settled.stopped.reason, unfinished) == (1, "failed", [])
+
+
+def test_consumer_survives_a_fault_while_events_are_queued():
+    traffic = with_rates(lambda _: 1 / 0 if 50 < now() < 150 else 0.01)
+    traffic.order("shop", count=3)
+    traffic.order("mail", at=160)
+
+    traffic.run(300, retry=Retry(initial=20, maximum=20))
+
+    assert (len(traffic.done["shop"]), len(traffic.done["mail"])) == (3, 1)
+    assert times(traffic, "shop")[1] >= 150
+    assert min(gaps(times(traffic, "shop"))) > 99.9
+
+
+def test_finished_effect_is_reused_without_asking_for_its_rate():
+    async def main(j):
+        await place(j, 1)
+        await j.recover(0, intents=Texts(provider=None))
+        return await j.recover(0, intents=Texts(provider="deleted"))
+
+    assert run_in_virtual_time(main, rate_limits=lambda name: {}[name]).reused == 1
+
+
+def test_idle_names_are_forgotten_but_not_one_that_has_to_wait(monkeypatch):
+    monkeypatch.setattr("recovery.rates._SWEEP_SIZE_MIN", 4)
+    hourly = Texts(provider="hourly")
+
+    def count_limits():
+        gc.collect()
+        return sum(type(each) is Limit for each in gc.get_objects())
+
+    def intents(event):
+        if event.position in (1, 42):
+            return hourly(event)
+        return [Intent(event.effect_key("text"), lambda: asyncio.sleep(20), provider=event.stream)]
+
+    async def main(j):
+        before = count_limits()
+        await place(j, 42)
+        await j.recover(0, intents=intents)
+        return count_limits() - before
+
+    kept = run_in_virtual_time(main, rate_limits=lambda name: 1 / 3600 if name == "hourly" else 1)
+
+    assert kept <= 4
+    assert gaps(hourly.sent_at) == spaced([3600])
