@@ -31,6 +31,7 @@ PARTS = {
     "throughput.flush": "throughput.flush",
     "throughput.order": "throughput.order",
     "throughput.limit": "throughput.limit",
+    "throughput.tenants": "throughput.tenants",
     "throughput.lock": "throughput.lock",
     "throughput.mirror": "throughput.mirror",
     "scale.history": "scale.history",

@@ -1,27 +1,20 @@
-"""How closely a consumer follows `rate_limits`, against an HTTP server that answers 429 above the same limit.
-
-The server counts the requests that it has accepted in the last second, so it doesn't tolerate any burst.
-"""
+"""How closely a consumer follows `rate_limits`, against an HTTP server that answers 429 above the same limit."""
 
 import asyncio
-import socket
 import threading
 import time
-from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
-from http import HTTPStatus
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from multiprocessing import get_context
 from statistics import median
-from typing import Any, Final
+from typing import Final
 
 import httpx
 
 import journal
 from benchmarks.support import measure
 from benchmarks.support.backends import Backend, on_each_backend
+from benchmarks.support.limited_server import limited_server
 from benchmarks.support.measure import two_digits
 from benchmarks.support.workloads import TIMEOUT_SECONDS
 from journal.contrib import http
@@ -126,7 +119,7 @@ def _print_table(options: measure.Options, backend: Backend) -> None:
     rows = []
     for name in filter(backend.selects, CASES):
         measure.progress(f"A rate limit: {backend.name}, {name}")
-        with _limited_server() as url:
+        with limited_server(RATE) as url:
             shop = Shop(url, texts)
             CASES[name](backend.new_location(), shop)
         rows.append([name, *_describe(shop)])
@@ -153,45 +146,3 @@ def _describe(shop: Shop) -> list[str]:
         measure.verdict(f"At most {throttled_max:g}", is_met=throttled <= throttled_max),
         *([two_digits(median(latencies_ms)), two_digits(max(latencies_ms))] if latencies_ms else ["", ""]),
     ]
-
-
-@contextmanager
-def _limited_server() -> Iterator[str]:
-    """Run the server in its own process, so that it doesn't compete for the GIL, and provide its URL."""
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        url = f"http://127.0.0.1:{listener.getsockname()[1]}/"
-        process = get_context("forkserver").Process(target=_serve, args=(listener,))
-        process.start()
-        try:
-            httpx.get(url, timeout=TIMEOUT_SECONDS, trust_env=False)  # Wait until it has started.
-            yield url
-        finally:
-            process.kill()
-            process.join()
-
-
-def _serve(listener: socket.socket) -> None:
-    accepted_at: deque[float] = deque(maxlen=RATE)
-    lock = threading.Lock()
-
-    class Handler(BaseHTTPRequestHandler):
-        protocol_version = "HTTP/1.1"
-
-        def do_POST(self) -> None:
-            with lock:
-                now = time.monotonic()
-                is_allowed = len(accepted_at) < RATE or now - accepted_at[0] >= 1
-                if is_allowed:
-                    accepted_at.append(now)
-            self.send_response(HTTPStatus.OK if is_allowed else HTTPStatus.TOO_MANY_REQUESTS)
-            if not is_allowed:
-                self.send_header("Retry-After", "1")
-            self.send_header("Content-Length", "0")
-            self.end_headers()
-
-        def log_message(self, format: str, *args: Any) -> None:  # noqa: A002 - the name in the base class
-            pass
-
-    server = ThreadingHTTPServer(listener.getsockname(), Handler, bind_and_activate=False)
-    server.socket = listener
-    server.serve_forever()

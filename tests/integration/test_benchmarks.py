@@ -239,6 +239,15 @@ def test_limit_part_reports_its_targets_for_each_kind_of_consumer(tmp_path: Path
 
 
 @pytest.mark.slow(nightly=True)
+def test_tenants_part_reports_its_targets_for_each_api(tmp_path: Path) -> None:
+    arguments = ["throughput.tenants", "--quick", "--only", "LMDB (Threads|asyncio)$", "--disk", str(tmp_path)]
+
+    output = subprocess.check_output([sys.executable, "-m", "benchmarks", *arguments], cwd=ROOT, text=True)
+
+    assert re.findall(r"^\| (.+?) +\| [\d.]+% +\| At least 90%: ", output, re.MULTILINE) == ["Threads", "asyncio"]
+
+
+@pytest.mark.slow(nightly=True)
 def test_recover_part_compares_each_workload_with_the_baseline(tmp_path: Path) -> None:
     arguments = ["regressions.recover", "--quick", "--only", "LMDB", "--baseline", str(ROOT), "--disk", str(tmp_path)]
 
