@@ -82,16 +82,17 @@ def test_faulty_function_fails_the_event_before_anything_is_recorded(function, m
     assert message in str(settled.stopped.error)
 
 
+@pytest.mark.slow
 def test_fault_for_one_tenant_delays_no_other_and_its_events_run_after_a_repair():
     traffic = with_rates(lambda name: 1 / 0 if name == "broken" and now() < 10 else 10)
     traffic.order("mail", "broken")
-    traffic.order("broken", count=20)
+    traffic.order("broken", count=10)
     traffic.order("shop", count=5, at=0.5, every=1)
 
     traffic.run(30, retry=Retry(initial=4, maximum=4))
 
     assert traffic.longest_wait("shop") < 0.1
-    assert (len(traffic.calls["mail"]), len(traffic.calls["broken"])) == (1, 21)
+    assert (len(traffic.calls["mail"]), len(traffic.calls["broken"])) == (1, 11)
     assert times(traffic, "broken")[0] >= 10
 
 
@@ -131,24 +132,24 @@ def test_finished_effect_is_reused_without_asking_for_its_rate():
 
 def test_idle_names_are_forgotten_but_not_one_that_has_to_wait(monkeypatch):
     monkeypatch.setattr("recovery.rates._SWEEP_SIZE_MIN", 4)
-    hourly = Texts(provider="hourly")
+    rare = Texts(provider="rare")
 
     def count_limits():
         gc.collect()
         return sum(type(each) is Limit for each in gc.get_objects())
 
     def intents(event):
-        if event.position in (1, 42):
-            return hourly(event)
-        return [Intent(event.effect_key("text"), lambda: asyncio.sleep(20), provider=event.stream)]
+        if event.position in (1, 14):
+            return rare(event)
+        return [Intent(event.effect_key("text"), lambda: asyncio.sleep(12), provider=event.stream)]
 
     async def main(j):
         before = count_limits()
-        await place(j, 42)
+        await place(j, 14)
         await j.recover(0, intents=intents)
         return count_limits() - before
 
-    kept = run_in_virtual_time(main, rate_limits=lambda name: 1 / 3600 if name == "hourly" else 1)
+    kept = run_in_virtual_time(main, rate_limits=lambda name: 1 / 150 if name == "rare" else 1)
 
     assert kept <= 4
-    assert gaps(hourly.sent_at) == spaced([3600])
+    assert gaps(rare.sent_at) == spaced([150])

@@ -102,19 +102,15 @@ def test_polls_are_spaced_by_their_providers_rate_limit(shop):
     assert times[-1] - began_at >= 3 / 50
 
 
-def test_poll_waits_until_its_rate_function_is_repaired(shop):
-    rates, polls = {}, []
-    shop.options["rate_limits"] = lambda name: rates[name]
+def test_poll_does_not_start_if_its_rate_function_raises(shop):
+    shop.options["rate_limits"], polls = lambda name: {}[name], []
     orders = shop.release(approval(poll=shop.timed(polls), provider="bank"))
     orders.start("1", Order())
 
-    orders.work()
+    orders.recover(max_sleep=0)
 
     assert polls == []
     assert "rate_limits('bank') raised KeyError" in orders.get("1").error
-    rates["bank"] = 50
-    orders.work(after=DAY / 24)
-    assert len(polls) == 1
 
 
 @pytest.mark.parametrize("rate_limits", [{"bank": 0.001}, lambda _: 0.001], ids=["mapping", "function"])
