@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 import unicodedata
 from collections import defaultdict
-from collections.abc import Collection, Container, Iterable
+from collections.abc import Callable, Collection, Container, Iterable
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -36,7 +36,7 @@ def _as_number(text: str) -> str:
     return _LEADING_ZEROS.sub("", number[1] if number else text)
 
 
-_FOLDS: Final = {
+_FOLDS: Final[dict[str, Callable[[str], str]]] = {
     "unicode": partial(unicodedata.normalize, "NFKC"),
     "invisible": _visible,
     "punctuation": partial(_PUNCTUATION_AROUND.sub, ""),

@@ -119,7 +119,7 @@ class Forecast:
         """Return the result of `find_saga_stop` for an effect."""
         key = effect.record.key
         state = ledger.read_effect(self._store, encode_key(key)) if saga_action(key, None) else None
-        return state and find_saga_stop(self._store, state.record)
+        return None if state is None else find_saga_stop(self._store, state.record)
 
     def _without_sending(self, effect: EffectDetail, *, is_unknown: bool) -> Consequence:
         """Return what follows if an operator records that an effect has happened, or that its outcome is unknown."""
