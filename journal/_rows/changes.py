@@ -44,12 +44,18 @@ class GivenRows(msgspec.Struct, frozen=True):
 
 
 class Change(msgspec.Struct, frozen=True):
-    """A version to store. `sequence` is that of the row's latest stored version, or 0."""
+    """A version to store.
+
+    Attributes:
+        sequence: That of the row's latest stored version, or 0.
+        is_new: Whether the row has never had any data. It may have been removed in advance.
+    """
 
     row_id: str
     version: str
     draft: tuple[bytes, Any]
     sequence: int
+    is_new: bool
 
 
 class RowComparison(msgspec.Struct, frozen=True):
@@ -96,12 +102,15 @@ def compare(schema: Schema, given: GivenRows, reader: storage.Reader) -> RowComp
             "location. If this is a new list, give it a journal of its own."
         )
     if is_empty and given.rows and all(data is None for data in given.rows.values()):  # as from `dict.fromkeys`
-        raise ValueError("None removes a row, but no row is stored yet. For a row without data, pass {}.")
+        raise ValueError(
+            "all rows are None, which removes them, but no row is stored yet. For a row without data, pass {}. "
+            "To cancel rows in advance, pass them together with the list's first rows."
+        )
 
     stored = {} if is_empty else _read_streams(given, reader)
     changes, versions = _find_changes(schema, given, stored, reader)
     _check_complete(given, changes)
-    new = {each.row_id: each.draft[0] for each in changes if each.row_id not in stored}
+    new = {each.row_id: each.draft[0] for each in changes if each.is_new}
     if not new:
         return RowComparison(changes, versions)
     respelled, index_rows = spellings.compare(reader, new, given.rows)
@@ -149,7 +158,8 @@ def _find_changes(
                 dates.check_not_older(row_id, last, listed_at, as_of=given.as_of, now=given.now)
             history = (row_id, epochs.get(row_id, streams.FIRST_EPOCH).number, last and last.op_id)
             versions[row_id] = _name_version(secret, sequence + 1, history, schema.fingerprint(draft[1]))
-            changes.append(Change(row_id, versions[row_id], draft, sequence))
+            is_new = sequence == 0 or (sequence == 1 and last is not None and last.payload == b"null")
+            changes.append(Change(row_id, versions[row_id], draft, sequence, is_new))
     return changes, versions
 
 

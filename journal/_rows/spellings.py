@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 import unicodedata
 from collections import defaultdict
-from collections.abc import Callable, Collection, Container, Iterable
+from collections.abc import Callable, Collection, Container, Iterable, Mapping
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -61,7 +61,7 @@ class Spellings(NamedTuple):
     index_rows: list[tuple[bytes, bytes]]
 
 
-def compare(reader: storage.Reader, new: Collection[str], given: Container[str]) -> Spellings:
+def compare(reader: storage.Reader, new: Collection[str], given: Mapping[str, object]) -> Spellings:
     """Compare a call's new IDs with the stored ones. An ID that is given too hasn't been replaced."""
     added = _by_form(new)
     saved = storage.read_value(reader, TOLD_APART, list[str])
@@ -78,10 +78,11 @@ def compare(reader: storage.Reader, new: Collection[str], given: Container[str])
         for old in stored[form]
         if old not in given and _form(each, told_apart) == _form(old, told_apart)
     ]
-    groups = stored | {form: [*stored.get(form, ()), *ids] for form, ids in added.items()}
+    groups = stored | {form: sorted({*stored.get(form, ()), *ids}) for form, ids in added.items()}
     rows = [(_key(form), encode(ids)) for form, ids in groups.items() if ids != [form]]
-    # Only IDs in one file show that a list's IDs differ in some way. One override must not end a check for good.
-    together = ([each for each in ids if each in given] for ids in groups.values() if len(ids) > 1)
+    # Only two rows in one file show that a list's IDs differ in some way. Neither an override nor the removal of a
+    # mangled ID may end a check for good.
+    together = ([each for each in ids if given.get(each) is not None] for ids in groups.values() if len(ids) > 1)
     told_apart = _told_apart(told_apart, together)
     return Spellings(respelled, rows if told_apart == saved else [*rows, (TOLD_APART, encode(told_apart))])
 

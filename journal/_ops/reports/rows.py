@@ -46,7 +46,8 @@ def describe_rows(indexes: Indexes, name: str, left: Iterable[Leftover], store: 
     # An outcome that was recorded as unknown no longer blocks its row, but is still in doubt.
     unknown = (state for state in ledger.scan_phases(store, UNCERTAIN) if state.problem is None)
     unfinished = (state.record for state in chain(checks.read_unfinished(store), unknown))
-    in_doubt = {each.stream_hash for each in unfinished if each.consumer == name and ledger.may_have_happened(each)}
+    doubts = (each.stream_hash for each in unfinished if each.consumer == name and ledger.may_have_happened(each))
+    in_doubt = {digest(item.stream.encode()) for item in chosen.values()}.intersection(doubts)
     halt = _find_halt(indexes, name, store)
 
     def describe(reader: Reader, item: Leftover) -> LeftRow:

@@ -408,3 +408,11 @@ def test_allow_lookalikes_accepts_the_ids_of_one_call_only(payouts, old, new):
     assert payouts.left(sheet("a", new, "0418")) == {}
     assert (new, 101) in payouts.paid
     assert "'418' like '0418'" in payouts.refusal(file_of(["418"]))
+
+
+def test_removal_of_a_mangled_id_ends_no_check(payouts):
+    payouts.run(file_of(["000417", "000418"]))
+    payouts.run({"000417": payout(), "417": None})
+
+    assert "'418' like '000418'" in payouts.refusal(file_of(["418"]))
+    assert "'417' like '000417'" in payouts.refusal(file_of(["417"]))

@@ -191,3 +191,12 @@ def test_dismissed_row_cannot_be_reset(payouts):
 
     with pytest.raises(journal.errors.InvalidCompactionError, match="dismissed"):
         payouts.j.store.reset("a", past_failures=True)
+
+
+def test_dismissed_row_can_still_be_retried_after_forgetting(payouts):
+    (row,) = payouts.run({"a": payout(account="closed")}).left
+    payouts.j.admin.dismiss_event("payouts", row.position, **BY)
+    payouts.clock.advance(HOUR)
+
+    assert forget(payouts.j).events == 0
+    assert payouts.j.admin.resend_stream("payouts", "a", **BY).events == 1

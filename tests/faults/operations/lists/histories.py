@@ -94,7 +94,9 @@ class World:
     def run(self):
         for _ in range(3):
             self.operator.add_row()
-        backup_night, restore_night = sorted(self.random.sample(range(NIGHTS), 2)) if self.has_restore else (-1, -1)
+        # After a restore, a lookup by a key without a version or a request can't tell which version has sent it.
+        has_restore = self.has_restore and getattr(self.program, "has_version", True)
+        backup_night, restore_night = sorted(self.random.sample(range(NIGHTS), 2)) if has_restore else (-1, -1)
         for night in range(NIGHTS):
             # The checklist leaves it to the operator to repeat a lost parking or dismissal, so none is lost here.
             self._run_night(may_intervene=night > restore_night)
