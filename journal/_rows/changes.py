@@ -117,7 +117,7 @@ def compare(schema: Schema, given: GivenRows, reader: storage.Reader) -> RowComp
     if not given.allow_lookalikes:
         _refuse("looks like a respelling of a stored one", respelled)
         if not given.remove_missing:  # In a complete export, it's normal that one row takes the place of another.
-            positions = {row_id: row.position for row_id, row in stored.items()}
+            positions = {row_id: row.position for row_id, row in stored.items() if row_id not in new}
             replaced = find_replaced(reader, given.rows, new, positions, len(versions) - len(changes))
             _refuse("has the place and the data of a row that has left the file", replaced)
     return RowComparison(changes, versions, index_rows)
@@ -158,7 +158,7 @@ def _find_changes(
                 dates.check_not_older(row_id, last, listed_at, as_of=given.as_of, now=given.now)
             history = (row_id, epochs.get(row_id, streams.FIRST_EPOCH).number, last and last.op_id)
             versions[row_id] = _name_version(secret, sequence + 1, history, schema.fingerprint(draft[1]))
-            is_new = sequence == 0 or (sequence == 1 and last is not None and last.payload == b"null")
+            is_new = sequence == 0 or (sequence == 1 and last is not None and is_repeat(schema, last, (b"null", None)))
             changes.append(Change(row_id, versions[row_id], draft, sequence, is_new))
     return changes, versions
 

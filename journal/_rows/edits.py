@@ -32,9 +32,9 @@ def check_sent(schema: Schema, event: Committed, reused: Sequence[EffectCall], r
     equal = [at for at, each in records.items() if isinstance(each, OperationRecord) and is_repeat(schema, each, draft)]
     if not equal or _has_sent_since(reader, event.stream, max(equal)):
         raise ValueError(
-            f"the row has changed, but nothing was sent, because {reused[0].key!r} has already run. To send each "
-            "change, add row.version to that key. If this change needn't be sent, pass the values that must not "
-            "change as the effect's request=."
+            f"the row has changed or returned, but nothing was sent, because {reused[0].key!r} has already run. "
+            "To send each change, add row.version to that key. If this change needn't be sent, pass the values that "
+            "must not change as the effect's request=."
         )
 
 
