@@ -16,8 +16,8 @@ class Execute:
     same commit as its key, so it runs once, and a crash can't leave it in doubt. A replay doesn't call it again, and
     doesn't compare its function or its arguments.
 
-    Before the command runs, the journal appends the events that wait in the outbox, so that it sees a cancellation
-    which you enqueued during an earlier effect.
+    Before the command runs, the journal appends the events that wait in the outbox for its streams, so that it sees a
+    cancellation which you enqueued during an earlier effect.
 
     If the command raises, nothing is stored. Recovery stops with the reason "failed" and without a key, and the event
     is retried as after a failed effect. That includes `Refused`, unless you pass `on_refused`.

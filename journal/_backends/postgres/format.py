@@ -11,7 +11,7 @@ from zlib import crc32
 import msgspec
 from msgspec.structs import replace
 
-from journal._base.codec.keys import decode_key, key_text
+from journal._base.codec.keys import encoded_key_text
 from journal._base.format.records import LogRecord, OperationRecord, StepRecord, StoredEffectEvent, decode_body, kind_of
 from journal._base.format.tables import index_keys
 from journal._base.storage import MISSING, StoredRow, operation_json
@@ -47,9 +47,9 @@ def from_hex(value: str) -> bytes:
 def describe(record: LogRecord) -> tuple[str | None, bytes | None, bytes | None]:
     """Return a record's columns `(phase, stream, key)`."""
     if type(record) is StoredEffectEvent:
-        return record.phase.label, None, key_text(decode_key(record.key)).encode()
+        return record.phase.label, None, encoded_key_text(record.key).encode()
     if type(record) is StepRecord:
-        return None, None, key_text(decode_key(record.key)).encode()
+        return None, None, encoded_key_text(record.key).encode()
     if type(record) is OperationRecord:
         return None, record.stream.encode(), None
     return None, None, None

@@ -15,6 +15,7 @@ import contextlib
 import json
 import re
 import reprlib
+from functools import lru_cache
 from typing import Final
 from uuid import UUID
 
@@ -136,6 +137,7 @@ def key_text(key: Key) -> str:
     return key if isinstance(key, str) else str(key)
 
 
+@lru_cache(256)  # Each record of an effect needs it for its log line, and on PostgreSQL for a column.
 def encoded_key_text(encoded: bytes) -> str:
     """Return the `key_text` of an encoded key. Its parts are known to be valid, so a faster encoder can be used."""
     key = decode_key(encoded)

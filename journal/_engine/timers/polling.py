@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from operator import methodcaller
 from typing import Final
 
 from journal._base import storage
@@ -29,8 +30,14 @@ _QUEUES_END: Final = storage.prefix_end(TIMER_QUEUES)
 _FAILING_END: Final = storage.prefix_end(FAILING_TIMERS)
 
 
-def has_timers(reader: Reader) -> bool:
-    """Return whether the journal has any timer. A program without timers pays only for this read."""
+def searches_for_work(now: int) -> list[Callable[[Reader], object]]:
+    """Return reads that can share a round trip. One of them finds a row if `fire_before_recovery` has any work."""
+    # The first range has the rows that a clock which has gone back leaves, followed by the failing timers.
+    ranges = [(TIMER_CLOCKS + packing.pack_u64(now + 1), _FAILING_END), (PENDING_TIMERS, rows.due_end(now))]
+    return [methodcaller("scan", start, end, 1) for start, end in ranges]
+
+
+def _has_timers(reader: Reader) -> bool:
     return bool(reader.scan(TIMER_QUEUES, _QUEUES_END, 1))
 
 
@@ -71,7 +78,7 @@ def poll_beside_consumers(ctx: Context, hooks: Hooks, sleeper: Sleeper) -> Steps
         pause = _POLL_SECONDS
         try:
             # This read only decides whether to look further, so a remote store need not flush for it.
-            if (yield from Read(has_timers, is_hint=True)):
+            if (yield from Read(_has_timers, is_hint=True)):
                 yield from permission.record_hooks(ctx, hooks)
                 poll = _Poll(ctx, hooks, must_stop=lambda: not ctx.consumers)
                 # Pause the retries only after one has failed here. If an older release has just failed to decode a
