@@ -301,23 +301,25 @@ def _guards_and_records(
     for stream, epoch in epochs.items():
         guards[tables.EPOCHS + stream.encode()] = epoch.position
     for each in operations:
-        number, payload = epochs[each.stream].number, each.draft[0]
+        number = epochs[each.stream].number
         guards[tables.identity_key(each.stream, number, each.op_id)] = 0
-        metadata = each.metadata
-        digest = packing.digest(payload + metadata)
-        records.append(
-            OperationRecord(
-                stream=each.stream,
-                epoch=number,
-                op_id=each.op_id,
-                actor=each.actor,
-                at=each.original_at or at,
-                payload_hash=digest,
-                payload=payload,
-                metadata=metadata,
-            )
-        )
+        records.append(new_record(each, number, at))
     return guards, records
+
+
+def new_record(operation: NewOperation, epoch: int, at: int) -> OperationRecord:
+    """Return the record that stores an event."""
+    payload, metadata = operation.draft[0], operation.metadata
+    return OperationRecord(
+        stream=operation.stream,
+        epoch=epoch,
+        op_id=operation.op_id,
+        actor=operation.actor,
+        at=operation.original_at or at,
+        payload_hash=packing.digest(payload + metadata),
+        payload=payload,
+        metadata=metadata,
+    )
 
 
 def find(reader: storage.Reader, hooks: Hooks, stream: str, op_id: str | UUID) -> _Result | None:

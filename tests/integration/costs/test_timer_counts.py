@@ -33,3 +33,20 @@ def test_burst_of_timers_on_uncached_streams_shares_its_round_trips(
         assert counts["trips"] <= 25
         for account in ACCOUNTS:
             assert j.load(account).state == deposits.get(account, 0) + 100
+
+
+@pytest.mark.parametrize("cursor", [0, "bonuses"])
+def test_timer_that_is_not_due_adds_no_round_trip_to_recover(
+    postgres_url: str, counts: Counter[str], cursor: int | str
+) -> None:
+    def count_trips() -> int:
+        j.recover(cursor, intents=lambda _: [])
+        counts.clear()
+        j.recover(cursor, intents=lambda _: [])
+        return counts["trips"]
+
+    with journal.open(postgres_url, create=True, state=TOTAL) as j:
+        without_timer = count_trips()
+        j.schedule("account", 100, op_id="bonus", after=timedelta(days=1))
+
+        assert 0 < count_trips() <= without_timer

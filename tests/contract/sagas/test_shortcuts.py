@@ -1,0 +1,100 @@
+"""A new saga starts without reads, ends in its last step's commit, and isn't replayed. No check gets skipped."""
+
+from dataclasses import dataclass
+from typing import ClassVar
+
+import journal
+from journal import NotPerformed, Refused, Saga, Step, Undo
+from tests.contract.sagas.shop import OPERATOR, Order, Orders, elsewhere
+from tests.support.stubs import Stub
+from tests.support.threads import wait_until
+
+
+def test_pause_since_the_last_run_stops_the_next_saga(shop):
+    orders = shop.release("charge")
+    orders.run("1", Order())
+    orders.j.admin.pause("order", **OPERATOR)
+
+    assert [orders.run(each, Order()).status for each in "23"] == ["running"] * 2
+    assert shop.done == ["charge"]
+
+    orders.j.admin.resume("order", **OPERATOR)
+    assert orders.run("4", Order()).status == "done"
+
+
+def test_run_creates_the_cursor_again_after_its_deletion(shop):
+    orders = shop.release("charge")
+    orders.run("1", Order())
+    orders.work()
+    orders.j.admin.move_cursor("order", None, **OPERATOR)
+
+    assert orders.run("2", Order()).status == "done"
+    assert [each.name for each in orders.j.admin.consumers()] == ["order"]
+
+
+def test_cancellation_during_the_last_step_keeps_the_saga_from_ending_as_done(shop):
+    orders = shop.release("charge")
+    shop.after["charge"] = lambda: elsewhere(orders.cancel, "1")
+
+    assert (orders.run("1", Order()).status, shop.done) == ("undone", ["charge", "uncharge"])
+
+
+@dataclass
+class Checked:
+    """An input whose validator fails from the moment that its saga's step has run."""
+
+    sent: ClassVar[list[str]] = []
+
+    def __post_init__(self):
+        if self.sent:
+            raise ValueError("the coupon has been used")
+
+
+def test_last_outcome_does_not_depend_on_the_validator_of_the_input(open_journal, monkeypatch):
+    monkeypatch.setattr(Checked, "sent", [])
+    saga = Saga("order", Checked, [Step("redeem", lambda order: Checked.sent.append(order.id), undo=None)])
+    j = open_journal(state=saga.reducer)
+    orders = Orders(saga, j, None)
+    orders.start("1", Checked())
+
+    orders.recover(max_sleep=0)
+
+    assert j.get_effect(("order/1", "step", "redeem")).phase == "accepted"
+    Checked.sent.clear()
+    assert (orders.get("1").status, orders.unfinished()) == ("done", [])
+    assert not list(j.store.verify())
+
+
+def test_validate_sees_the_ending_only_after_the_last_outcome_is_stored(open_journal):
+    def validate(event, _state):
+        if event.kind == "done":
+            raise Refused("not today")
+
+    saga = Saga("order", int, [Step("charge", Stub("receipt"), undo=None)])
+    j = open_journal(state=saga.reducer, validate=validate)
+
+    assert Orders(saga, j, None).run("1", 0).status == "running"
+    assert j.get_effect(("order/1", "step", "charge")).phase == "accepted"
+
+
+def test_worker_takes_over_after_run_has_failed(new_journal_location):
+    charge = Stub(NotPerformed("503"), "receipt")
+    saga = Saga("order", int, [Step("charge", charge, undo=Undo(Stub()))])
+    with journal.open(new_journal_location(), create=True, state=saga.reducer) as j, saga.consumer(j):
+        assert saga.run(j, "1", 0).status == "running"
+
+        wait_until(lambda: saga.get(j, "1").status == "done")
+
+    assert len(charge.calls) == 2
+
+
+def test_worker_resends_a_step_that_run_has_passed_in_doubt(shop):
+    orders = shop.release(shop.step("note", undo=None, on_uncertain="continue"), "charge")
+    shop.before["note"] = TimeoutError()
+    orders.run("1", Order())
+    assert orders.run("1", Order()).status == "done"
+    shop.before.clear()
+
+    orders.j.admin.resolve(("order/1", "step", "note"), NotPerformed("not in the CRM"), **OPERATOR)
+
+    assert (orders.work(), shop.done) == ([], ["charge", "note"])
