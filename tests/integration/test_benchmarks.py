@@ -295,16 +295,23 @@ def test_rows_part_compares_with_dbos_and_reports_each_target(tmp_path: Path) ->
 
 
 @pytest.mark.slow(nightly=True)
+@pytest.mark.skipif(not shutil.which("cc"), reason="needs a C compiler")
 @pytest.mark.usefixtures("postgres_server")
 def test_sagas_part_compares_with_dbos_and_times_the_search_for_unfinished_sagas() -> None:
     arguments = ["throughput.sagas", "--quick"]
 
     output = subprocess.check_output([sys.executable, "-m", "benchmarks", *arguments], cwd=ROOT, text=True)
 
-    for peer in ("| dbos  ", "| dbos with WAL "):
-        assert compared_rows(output, "Sagas per second", peer) == {"In the caller", "A burst"}
-    assert output.count("At least 2: ") == 4
-    assert output.count("At least 0.6: ") == 2
+    assert re.findall(r"^\| (.+?) +\| (.+?) +\| \d.* At least ([\d.]+): ", output, re.MULTILINE) == [
+        ("Distant PostgreSQL", "`run` alone", "1.5"),
+        ("Distant PostgreSQL", "`run` beside a worker and a timer", "1.2"),
+        ("Distant PostgreSQL", "A burst", "1.2"),
+        ("Local PostgreSQL", "`run` beside a worker and a timer", "0.65"),
+        ("LMDB", "`run` beside a worker and a timer", "1.2"),
+        ("LMDB", "A burst", "2"),
+    ]
+    distant_commit_ms, _ = re.findall(r"One commit took ([\d.]+) ms", output)
+    assert float(distant_commit_ms) >= 3  # A slow machine can only add to the two delays.
     assert compared_rows(output, "Milliseconds for `unfinished`") == {"0", "5", "50"}
 
 

@@ -2,9 +2,18 @@
 
 import threading
 from collections import defaultdict
+from enum import StrEnum
 
 STEPS = ("reserve", "charge", "book")
 Order = dict[str, int]
+
+
+class Load(StrEnum):
+    """How the caller gets its sagas done. The values label the rows."""
+
+    ALONE = "`run` alone"
+    BESIDE_WORKER = "`run` beside a worker and a timer"
+    BURST = "A burst"
 
 
 class Job:

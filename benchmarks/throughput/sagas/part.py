@@ -1,102 +1,127 @@
 """Run the sagas with each system, search for the unfinished ones in a large journal, and print the tables.
 
-The time runs from starting the first saga until all are recorded as done. It leaves out imports, and opening and
-closing the store. The run fails if a step is repeated, lost or out of order.
+The time runs from starting the first saga until all are recorded as done, and any worker has caught up. It leaves out
+imports, and opening and closing the store. The run fails if a step is repeated, lost or out of order.
 """
 
 import importlib
 import tempfile
-from collections.abc import Callable
-from contextlib import ExitStack, nullcontext
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
-from benchmarks.support import measure, servers
+from benchmarks.support import measure, servers, slow_disk
 from benchmarks.throughput.sagas import with_journal
-from benchmarks.throughput.sagas.job import STEPS, Job
+from benchmarks.throughput.sagas.job import STEPS, Job, Load
 from tests.support.postgres import Cluster
 
-SPEEDUP_MIN = 2
-POSTGRES_RATIO_MIN = 0.6
-"""DBOS records no intents, and so needs fewer commits. We still aim at its rate."""
-COLUMNS = ["Load", "Peer", "journal", "The peer", measure.RATIO_COLUMN, "Target"]
+DISTANT, LOCAL, LMDB = "Distant PostgreSQL", "Local PostgreSQL", "LMDB"
+TARGETS = {
+    DISTANT: {Load.ALONE: 1.5, Load.BESIDE_WORKER: 1.2, Load.BURST: 1.2},
+    LOCAL: {Load.BESIDE_WORKER: 0.65},
+    LMDB: {Load.BESIDE_WORKER: 1.2, Load.BURST: 2},
+}
+"""The cases, each with the lowest ratio to DBOS's rate that we aim at."""
+ROUND_TRIP_MS, FLUSH_MS = 1, 2
+"""What the distant server adds."""
 WARM_UP_SAGAS = 3
-LOADS = {"run": "In the caller", "burst": "A burst"}
-"""The label of each case."""
-PEERS = {"dbos": False, "dbos with WAL": True}
-"""Whether each peer's SQLite file has a write-ahead log."""
+
+RunSagas = Callable[[Path, str | None, Job], float]
 
 
 class Sizes(NamedTuple):
     """The sagas of a round, and those of the journal in which `unfinished` searches."""
 
     sagas: int = 200
-    finished: int = 100_000
+    finished: int = 10_000
     unfinished: int = 100
 
 
+class Store(NamedTuple):
+    """Where both systems run. `new_url` provides a new database, or `None` for local files."""
+
+    name: str
+    timings: str
+    new_url: Callable[[], AbstractContextManager[str | None]]
+
+
 def run(options: measure.Options) -> None:
-    """Measure the cases `run`, `burst` and `unfinished`, if they match `--only`."""
+    """Measure the cases that match `--only`, such as `LMDB A burst` and `unfinished`."""
     sizes = Sizes(5, 50, 5) if options.quick else Sizes()
-    cases = list(filter(options.selects, LOADS))
-    if cases and measure.installed_version("dbos"):
-        measure.print_aligned(
-            f"Sagas per second, for {sizes.sagas} sagas of {len(STEPS)} instant steps. One caller either runs each "
-            "saga itself, or starts them all as a burst for the background. The journal is on LMDB with INFO logging, "
-            f"and DBOS is on SQLite without logging. Higher is better. {measure.flush_time(options.disk)}",
-            COLUMNS,
-            [row for case in cases for row in _compare_rates(options, case, sizes.sagas)],
-        )
-        if servers.has_postgres():
-            _compare_on_postgres(options, cases, sizes.sagas)
+    selected = {name: [load for load in TARGETS[name] if options.selects(f"{name} {load}")] for name in TARGETS}
+    if any(selected.values()) and measure.installed_version("dbos"):
+        _print_rates(options, selected, sizes.sagas)
     if options.selects("unfinished"):
         _compare_histories(options, sizes)
 
 
-def _compare_on_postgres(options: measure.Options, cases: list[str], size: int) -> None:
-    with servers.primary(options.disk) as cluster:
-        measure.print_aligned(
-            "The same sagas on PostgreSQL, per second. Both systems use one server, with a new database for each "
-            f"round. Higher is better. {servers.round_trip_time(cluster.url)} "
-            f"One commit took {servers.commit_seconds(cluster.url) * 1000:.1f} ms.",
-            COLUMNS,
-            [row for case in cases for row in _compare_rates(options, case, size, cluster)],
-        )
+def _print_rates(options: measure.Options, selected: dict[str, list[Load]], size: int) -> None:
+    timings, rows = [], []
+    for name, loads in selected.items():
+        if loads and (name == LMDB or servers.has_postgres()) and (name != DISTANT or slow_disk.has_compiler()):
+            with _open_store(name, options.disk) as store:
+                timings.append(f"{name}: {store.timings}")
+                rows += _compare_rates(options, store, loads, size)
+    caption = (
+        f"Sagas per second, for {size} sagas of {len(STEPS)} instant steps from one caller. Higher is better. "
+        "The journal has INFO logging, and DBOS has none. Against LMDB, DBOS is on SQLite with a write-ahead log. "
+        f"The distant server adds {ROUND_TRIP_MS} ms to each round trip and {FLUSH_MS} ms to each flush."
+    )
+    columns = ["Store", "Load", "journal", "DBOS", measure.RATIO_COLUMN, "Target"]
+    measure.print_aligned("\n".join([caption, *timings]), columns, rows)
 
 
-def _rate(
-    options: measure.Options, cluster: Cluster | None, run_sagas: Callable[[Path, str | None, Job], float], size: int
-) -> float:
+@contextmanager
+def _open_store(name: str, directory: Path) -> Iterator[Store]:
+    if name == LMDB:
+        yield Store(name, measure.flush_time(directory), nullcontext)
+        return
+    is_distant = name == DISTANT
+    server = servers.primary_with_slow_flushes(directory, FLUSH_MS) if is_distant else servers.primary(directory)
+    with server as cluster, servers.distant(cluster, ROUND_TRIP_MS if is_distant else 0) as url:
+        timings = f"{servers.round_trip_time(url)} One commit took {servers.commit_seconds(url) * 1000:.1f} ms."
+        yield Store(name, timings, partial(_new_database, cluster, url))
+
+
+@contextmanager
+def _new_database(cluster: Cluster, url: str) -> Iterator[str]:
+    """Provide a new database of a cluster, at the address of `url`, which may be that of a relay."""
+    with servers.new_location(cluster) as location:
+        yield f"{url.rpartition('/')[0]}/{location.rpartition('/')[2]}"
+
+
+def _rate(options: measure.Options, store: Store, run_sagas: RunSagas, size: int) -> float:
+    """Return the sagas per second on new connections. A server process can be 10% slower for as long as it lives."""
     job = Job(size)
-    with (
-        tempfile.TemporaryDirectory(dir=options.disk) as directory,
-        nullcontext() if cluster is None else servers.new_location(cluster) as url,
-    ):
+    with tempfile.TemporaryDirectory(dir=options.disk) as directory, store.new_url() as url:
         seconds = run_sagas(Path(directory), url, job)
     job.check()
     return size / seconds
 
 
-def _compare_rates(options: measure.Options, case: str, size: int, cluster: Cluster | None = None) -> list[list[str]]:
-    """Return a row for each peer. Without a `cluster`, the systems use local files."""
-    measure.progress(f"sagas: {case}" if cluster is None else f"sagas: {case} on PostgreSQL")
+def _compare_rates(options: measure.Options, store: Store, loads: list[Load], size: int) -> list[list[str]]:
+    """Return a row for each load. DBOS needs no separate worker, so it runs once for both loads of `run`."""
+    measure.progress(f"sagas: {store.name}")
     with_dbos = importlib.import_module("benchmarks.throughput.sagas.with_dbos")
-    settings, ratio_min = (PEERS, SPEEDUP_MIN) if cluster is None else ({"dbos": False}, POSTGRES_RATIO_MIN)
-    peers = {peer: partial(with_dbos.run_sagas, has_wal=has_wal) for peer, has_wal in settings.items()}
-    systems = {
-        system: partial(_rate, options, cluster, partial(run_sagas, is_burst=case == "burst"))
-        for system, run_sagas in {"journal": with_journal.run_sagas, **peers}.items()
-    }
-    for rate in systems.values():
-        rate(WARM_UP_SAGAS)  # This loads the modules that are imported late.
-    rates = measure.in_rounds({system: partial(rate, size) for system, rate in systems.items()}, options.rounds)
+    peers = {load: "dbos, a burst" if load == Load.BURST else "dbos" for load in loads}
+    systems: dict[str, RunSagas] = {}
+    for load, peer in peers.items():
+        systems[load] = partial(with_journal.run_sagas, load=load)
+        systems[peer] = partial(with_dbos.run_sagas, is_burst=load == Load.BURST)
+    if not options.quick:
+        for system in (loads[-1], peers[loads[-1]]):
+            _rate(options, store, systems[system], WARM_UP_SAGAS)  # This loads the modules that are imported late.
+    cases = {system: partial(_rate, options, store, run_sagas, size) for system, run_sagas in systems.items()}
+    rates = measure.in_rounds(cases, options.rounds)
     rows = []
-    for peer in peers:
-        is_met = median(measure.ratios(rates["journal"], rates[peer])) >= ratio_min
+    for load, peer in peers.items():
+        ratio_min = TARGETS[store.name][load]
+        is_met = median(measure.ratios(rates[load], rates[peer])) >= ratio_min
         target = measure.verdict(f"At least {ratio_min}", is_met=is_met)
-        rows.append([LOADS[case], peer, *measure.compare(rates["journal"], rates[peer]), target])
+        rows.append([store.name, load, *measure.compare(rates[load], rates[peer]), target])
     return rows
 
 

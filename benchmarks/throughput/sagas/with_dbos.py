@@ -15,10 +15,10 @@ from benchmarks.throughput.sagas.job import STEPS, Job, Order
 Workflow = Callable[[str, Order], None]
 
 
-def run_sagas(directory: Path, url: str | None, job: Job, *, is_burst: bool, has_wal: bool) -> float:
+def run_sagas(directory: Path, url: str | None, job: Job, *, is_burst: bool) -> float:
     """Launch DBOS, and return the seconds from starting the first saga until all are recorded as done."""
     if url is None:
-        configure_on_sqlite(directory, has_wal=has_wal)
+        configure_on_sqlite(directory, has_wal=True)
     else:
         DBOS(config={"name": "benchmark", "system_database_url": url, "log_level": "ERROR"})
 

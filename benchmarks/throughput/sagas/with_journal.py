@@ -3,14 +3,15 @@
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import timedelta
 from functools import partial
 from itertools import islice
 from pathlib import Path
 
 import journal
 from benchmarks.support import measure
-from benchmarks.throughput.sagas.job import STEPS, Job, Order
-from journal import Journal, Saga, SagaState, Step, Undo
+from benchmarks.throughput.sagas.job import STEPS, Job, Load, Order
+from journal import Journal, Saga, SagaState, Step, Undo, Wait
 
 POLL_SECONDS = 0.002
 TIMEOUT_SECONDS = 120
@@ -27,36 +28,50 @@ def new_saga(job: Job) -> Saga[Order]:
     return Saga("order", Order, steps)
 
 
-def run_sagas(directory: Path, url: str | None, job: Job, *, is_burst: bool) -> float:
-    """Open the journal, and return the seconds from starting the first saga until all are recorded as done."""
+def run_sagas(directory: Path, url: str | None, job: Job, *, load: Load) -> float:
+    """Open the journal, and return the seconds from starting the first saga until no work is left."""
     saga = new_saga(job)
-    run = _through_consumer if is_burst else _in_caller
+    approval = Saga("approval", int, [Wait("review", timeout=timedelta(days=1))])
     with (
         measure.info_lines(directory / "sagas.log"),
-        journal.open(url or directory / "sagas.journal", create=True, state=saga.reducer) as j,
+        journal.open(url or directory / "sagas.journal", create=True, state=[saga.reducer, approval.reducer]) as j,
     ):
-        return run(j, saga, job)
+        if load == Load.ALONE:
+            start = time.perf_counter()
+            _in_caller(j, saga, job)
+            return time.perf_counter() - start
+        if load == Load.BESIDE_WORKER:
+            approval.run(j, "1", 100)
+            if len(j.timers()) != 1:
+                raise RuntimeError("the saga with a deadline didn't set a timer")
+        run = _in_background if load == Load.BURST else _in_caller
+        with saga.consumer(j):
+            start = time.perf_counter()
+            run(j, saga, job)
+            # A worker that has fallen behind still has to pay for these sagas.
+            j.wait_for_cursor(saga.name, j.head(), timeout=TIMEOUT_SECONDS)
+            return time.perf_counter() - start
 
 
-def _in_caller(j: Journal, saga: Saga[Order], job: Job) -> float:
-    start = time.perf_counter()
+def _in_caller(j: Journal, saga: Saga[Order], job: Job) -> None:
+    states = [saga.run(j, order_id, order) for order_id, order in job.orders.items()]
+    if any(state.status != "done" for state in states):  # The worker may have got to a saga first.
+        _wait_until_done(j, saga, job)
+
+
+def _in_background(j: Journal, saga: Saga[Order], job: Job) -> None:
     for order_id, order in job.orders.items():
-        if (state := saga.run(j, order_id, order)).status != "done":
-            raise RuntimeError(f"a saga didn't finish: {state}")
-    return time.perf_counter() - start
+        saga.start(j, order_id, order)
+    _wait_until_done(j, saga, job)
 
 
-def _through_consumer(j: Journal, saga: Saga[Order], job: Job) -> float:
-    with saga.consumer(j):
-        start = time.perf_counter()
-        for order_id, order in job.orders.items():
-            saga.start(j, order_id, order)
-        job.is_delivered.wait(TIMEOUT_SECONDS)
-        while saga.unfinished(j):
-            if time.perf_counter() > start + TIMEOUT_SECONDS:
-                raise RuntimeError("the consumer didn't finish the sagas")
-            time.sleep(POLL_SECONDS)
-        return time.perf_counter() - start
+def _wait_until_done(j: Journal, saga: Saga[Order], job: Job) -> None:
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    job.is_delivered.wait(TIMEOUT_SECONDS)
+    while unfinished := saga.unfinished(j, limit=1):
+        if time.monotonic() > deadline:
+            raise RuntimeError(f"a saga didn't finish: {unfinished[0]}")
+        time.sleep(POLL_SECONDS)
 
 
 @contextmanager
