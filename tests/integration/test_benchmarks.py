@@ -326,7 +326,22 @@ def test_wide_part_reports_each_interface_and_model(tmp_path: Path) -> None:
     assert {row[4] for row in rows} == {"dict", "dataclass", "struct", "pydantic"}
     assert compared_rows(output, "`events`", "a known exception") == {"A growing state"}
     assert {row[1] for row in rows} >= {"`Saga`", "`run_rows`", "`preview_rows`", "`rate_limits`"}
+    assert {row[1] for row in rows} >= {"`each`", "`only_if`", "`on_change`", "Polled waits", "Open sagas"}
+    assert compared_rows(output, "`saga-list-and-forget`") == {"Open sagas", "`forget_events`"}
     assert "At least 0.55: " in output
+
+
+@pytest.mark.slow(nightly=True)
+@pytest.mark.usefixtures("postgres_server")
+def test_wide_part_starts_sagas_in_a_transaction_only_on_postgres() -> None:
+    arguments = ["scale.wide", "--quick", "--only", "saga-connection"]
+
+    output = subprocess.check_output([sys.executable, "-m", "benchmarks", *arguments], cwd=ROOT, text=True)
+
+    on_lmdb, _, on_postgres = output.partition("## PostgreSQL")
+    assert "`start(connection=)`" not in on_lmdb
+    for interface in ("`Journal`", "`AsyncJournal`"):
+        assert compared_rows(on_postgres, "`saga-connection`", interface) == {"`start(connection=)`"}
 
 
 def test_unknown_name_is_rejected_with_the_list_of_parts(tmp_path: Path) -> None:

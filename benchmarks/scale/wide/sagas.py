@@ -14,12 +14,12 @@ _ORDERS_PER_SAGA = 5
 """A saga costs about as much as this many events with an effect."""
 
 
-class _DeclinedError(Exception):
-    pass
+class DeclinedError(Exception):
+    """A provider's definite "no"."""
 
 
-def _function(trial: Trial, call: Callable[[SagaState[Any]], object]) -> Callable[..., Any]:
-    """Return the function of a step or an undo, which is `async def` for an `AsyncJournal`."""
+def saga_function(trial: Trial, call: Callable[[SagaState[Any]], object]) -> Callable[..., Any]:
+    """Return a function for a saga, such as a step or a condition, which is `async def` for an `AsyncJournal`."""
 
     def run(saga: SagaState[Any], _result: object = None) -> object:
         return call(saga)
@@ -35,18 +35,18 @@ def _new_saga(trial: Trial, ended: list[str]) -> Saga[Any]:
 
     def perform(saga: SagaState[Any]) -> str:
         if saga.step == _STEPS[-1] and saga.input.note == "declined":
-            raise _DeclinedError("no such address")
+            raise DeclinedError("no such address")
         return "receipt"
 
-    undo = Undo(_function(trial, lambda _: "undone"))
-    first, *others = (Step(name, _function(trial, perform), undo=undo) for name in _STEPS)
+    undo = Undo(saga_function(trial, lambda _: "undone"))
+    first, *others = (Step(name, saga_function(trial, perform), undo=undo) for name in _STEPS)
     review = Wait("review", timeout=timedelta(days=1), when=lambda order: order.note == "reviewed")
-    notify = _function(trial, lambda saga: ended.append(saga.status))
+    notify = saga_function(trial, lambda saga: ended.append(saga.status))
     return Saga(
         "order",
         trial.model.order,
         [first, review, *others],
-        permanent=_DeclinedError,
+        permanent=DeclinedError,
         on_done=Step("confirm", notify),
         on_undone=Step("apologize", notify),
     )

@@ -16,9 +16,10 @@ from typing import Any, NamedTuple
 
 import journal
 from benchmarks.scale.wide.models import Inputs, Model
+from tests.support import postgres
 
 SYNC, ASYNC = "`Journal`", "`AsyncJournal`"
-WAIT_SECONDS = 120
+WAIT_SECONDS = 300
 
 
 class Row(NamedTuple):
@@ -28,6 +29,13 @@ class Row(NamedTuple):
     call: str
     interface: str
     model: str
+
+
+class Seconds(NamedTuple):
+    """How long a measurement took, and how much CPU time this process used for it."""
+
+    elapsed: float
+    cpu: float
 
 
 @dataclass
@@ -40,7 +48,12 @@ class Trial:
     model: Model
     size: int
     inputs: Inputs
-    seconds: dict[Row, float] = field(default_factory=dict)
+    seconds: dict[Row, Seconds] = field(default_factory=dict)
+
+    @property
+    def is_on_postgres(self) -> bool:
+        """Whether the journal is on PostgreSQL rather than LMDB."""
+        return self.location.startswith("postgresql:")
 
     def run(self, script: Callable[["Trial"], Coroutine[Any, Any, None]]) -> None:
         """Run a script, which fills `seconds`."""
@@ -56,10 +69,10 @@ class Trial:
         """Time a block. It doesn't pay for collecting the garbage of earlier blocks."""
         gc.freeze()
         try:
-            started = time.perf_counter()
+            started, cpu_before = time.perf_counter(), time.process_time()
             yield
             row = Row(feature, call, interface or self.interface, self.model.name)
-            self.seconds[row] = time.perf_counter() - started
+            self.seconds[row] = Seconds(time.perf_counter() - started, time.process_time() - cpu_before)
         finally:
             gc.unfreeze()
 
@@ -70,6 +83,20 @@ class Trial:
         options.setdefault("events", self.model.order)
         async with entered(open_journal(self.location, create=True, **options)) as j:
             yield j
+
+    @asynccontextmanager
+    async def connected(self) -> AsyncIterator[Any]:
+        """Open a connection of the application's own to the journal's database."""
+        import psycopg
+
+        url = self.location.partition("?")[0]
+        connecting = psycopg.AsyncConnection.connect(url) if self.interface == ASYNC else postgres.connect(url)
+        async with entered(await done(connecting)) as connection:
+            yield connection
+
+    async def call_blocking(self, call: Callable[[], Any]) -> Any:
+        """Call a method that blocks, in a thread if the journal is an `AsyncJournal`."""
+        return await asyncio.to_thread(call) if self.interface == ASYNC else call()
 
     def effect(self, run: Callable[[], Any]) -> Callable[[], Any]:
         """Return an instant function as an effect, which is `async def` for an `AsyncJournal`."""

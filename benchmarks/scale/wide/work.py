@@ -6,11 +6,10 @@ from functools import partial
 from typing import Any
 
 import journal
-from benchmarks.scale.wide.trial import ASYNC, WAIT_SECONDS, Trial, done, entered, expect, listed
+from benchmarks.scale.wide.trial import WAIT_SECONDS, Trial, done, entered, expect, listed
 from benchmarks.support.totals import Totals
 from journal.contrib import sql
 from journal.testing import ManualClock
-from tests.support import postgres
 
 
 def by_event(run: Callable[[], Any], event: journal.Committed, action: str = "mail") -> list[journal.Intent]:
@@ -37,7 +36,7 @@ async def script(trial: Trial) -> None:
         await _recover(trial, j)
         await _consume(trial, j, last.position)
         await _use_timers(trial, j, clock)
-        if trial.location.startswith("postgresql:"):
+        if trial.is_on_postgres:
             await _use_outbox(trial, j)
 
 
@@ -65,7 +64,7 @@ async def _consume(trial: Trial, j: Any, position: int) -> None:
             async with entered(j.consumer(name, intents=intents, start="beginning", concurrency=concurrency)):
                 await done(j.wait_for_cursor(name, position, timeout=WAIT_SECONDS))
 
-    totals = Totals(trial.location if trial.location.startswith("postgresql:") else str(trial.directory))
+    totals = Totals(trial.location if trial.is_on_postgres else str(trial.directory))
     model = sql.ReadModel(
         "totals", totals.connect, lambda db, event: totals.apply(db, vars(event.data)), reset=totals.reset
     )
@@ -90,12 +89,8 @@ async def _use_timers(trial: Trial, j: Any, clock: ManualClock) -> None:
 
 
 async def _use_outbox(trial: Trial, j: Any) -> None:
-    import psycopg
-
     operations = trial.inputs.operations(trial.size)
-    url = trial.location.partition("?")[0]
-    connecting = psycopg.AsyncConnection.connect(url) if trial.interface == ASYNC else postgres.connect(url)
-    async with entered(await done(connecting)) as connection:
+    async with trial.connected() as connection:
         with trial.timed("The outbox", "`enqueue`, in one transaction"):
             for stream, op_id, order in operations:
                 await done(j.enqueue(connection, stream, order, op_id=op_id))
