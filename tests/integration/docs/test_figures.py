@@ -67,8 +67,6 @@ def test_each_saved_result_names_a_commit() -> None:
         ("overview", "The cost of logging", (0, 3)),
         ("throughput/rows", "Rows per second", (0, 1, 2, 3)),
         ("throughput/rows", "Milliseconds for", (0, 1, 2, 3)),
-        ("throughput/sagas", "Sagas per second", (0, 1, 2, 3, 4)),
-        ("throughput/sagas", "The same sagas on PostgreSQL", (0, 1, 2, 3, 4)),
         ("throughput/sagas", "Milliseconds for `unfinished`", (0, 1)),
         ("throughput/limit", "## LMDB", (0, 1, 3, 5, 6)),
         ("throughput/limit", "## PostgreSQL", (0, 1, 3, 5, 6)),
@@ -77,6 +75,13 @@ def test_each_saved_result_names_a_commit() -> None:
 )
 def test_every_row_of_a_result_is_quoted(part: str, caption: str, columns: tuple[int, ...]) -> None:
     assert select(saved(part, caption), *columns) in quoted_tables()
+
+
+def test_rates_of_sagas_match() -> None:
+    rows = table("benchmarks/results/throughput/sagas.md", "Sagas per second")
+    figures = select(saved("throughput/sagas", "Sagas per second"), 0, 1, 2, 3, 4)
+
+    assert [[*cells, row[-1]] for cells, row in zip(figures, rows, strict=True)] in quoted_tables()
 
 
 def test_ratios_of_whole_requests_match() -> None:
@@ -105,9 +110,7 @@ def test_throughput_in_the_readme_matches() -> None:
 
 def test_sagas_and_rows_in_the_readme_match() -> None:
     rows = saved("throughput/rows", "Rows per second")[0][3]
-    sagas = (
-        saved("throughput/sagas", caption)[0][4] for caption in ("Sagas per second", "The same sagas on PostgreSQL")
-    )
+    sagas = [row[4] for row in saved("throughput/sagas", "Sagas per second") if "beside a worker" in row[1]]
 
     assert quotes("README.md", rows, *sagas)
 
