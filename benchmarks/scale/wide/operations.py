@@ -94,20 +94,21 @@ def _call_methods(trial: Trial, j: journal.Journal, event: journal.Committed) ->
 
 def _run_commands(trial: Trial, event: journal.Committed, log: Path) -> None:
     for command in ("status", "status --json", "status --full"):
-        _run_command(trial, _LISTINGS, command, exit_code=1)
+        run_command(trial, _LISTINGS, command, exit_code=1)
     for command in ("effects", "effects --json", "effects --uncertain", "log", "log --json", "store stats"):
-        _run_command(trial, _LISTINGS, command)
-    _run_command(trial, _LISTINGS, "show", event.op_id)
-    _run_command(trial, _UPKEEP, "store backup", str(trial.directory / "second-backup"))
-    _run_command(trial, _UPKEEP, "store verify")
-    _run_command(trial, "The log audit", "audit logs", str(log))
+        run_command(trial, _LISTINGS, command)
+    run_command(trial, _LISTINGS, "show", event.op_id)
+    run_command(trial, _UPKEEP, "store backup", str(trial.directory / "second-backup"))
+    run_command(trial, _UPKEEP, "store verify")
+    run_command(trial, "The log audit", "audit logs", str(log))
 
 
-def _run_command(trial: Trial, feature: str, command: str, *arguments: str, exit_code: int = 0) -> None:
-    """Run a command in this process, because starting Python would hide how its cost grows."""
+def run_command(trial: Trial, feature: str, command: str, *arguments: str, exit_code: int = 0) -> str:
+    """Return the output of a command. It runs in this process, because starting Python would hide its growth."""
     with trial.timed(feature, f"`journal {command}`", "Command line"):
         result = CliRunner().invoke(app, [*command.split(), trial.location, *arguments], catch_exceptions=False)
     expect(f"exit status of `journal {command}`, which printed {result.output[-500:]!r}", result.exit_code, exit_code)
+    return result.stdout
 
 
 def _get_pages(trial: Trial, j: journal.Journal, event: journal.Committed) -> None:

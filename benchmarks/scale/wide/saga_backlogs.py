@@ -5,8 +5,9 @@ from contextlib import AsyncExitStack
 from datetime import timedelta
 from typing import Any
 
+from benchmarks.scale.wide.operations import run_command
 from benchmarks.scale.wide.sagas import saga_function
-from benchmarks.scale.wide.trial import Trial, done, entered, expect, listed, silent_logger, until
+from benchmarks.scale.wide.trial import SYNC, Trial, done, entered, expect, listed, silent_logger, until
 from journal import Saga, SagaState, Step, Wait
 from journal.testing import ManualClock
 
@@ -91,6 +92,9 @@ async def list_and_forget(trial: Trial) -> None:
         notes = await _fill(trial, j, saga, ["paid", "reviewed", "paid"] * (trial.size // 3))
         await done(saga.recover(j, concurrency=8))
     waiting = sorted(saga_id for saga_id, note in notes.items() if note == "reviewed")
+    if trial.interface == SYNC:
+        listing = run_command(trial, "Open sagas", "sagas", "--limit", str(trial.size))
+        expect("listed sagas", listing.count(saga.reducer.prefix), len(waiting))
     async with trial.opened(events=None, state=saga.reducer, clock=clock, logger=silent_logger()) as j:
         with trial.timed("Open sagas", "`unfinished`"):
             states = await done(saga.unfinished(j))
