@@ -42,14 +42,14 @@ class Unkeyed:
         """Remove and return the event to ask now, if there is one."""
         position = self.positions.first
         if not (position and self._is_first(position)):
+            if now < self.sweep_at:
+                return None
             position = self._continue_sweep(now)
         self.positions.discard(position)
         return position or None
 
     def _continue_sweep(self, now: float) -> int:
-        """Return the next event of a sweep that is due, or 0."""
-        if now < self.sweep_at:
-            return 0
+        """Return the next event of the sweep, or 0."""
         self._swept_through = self.positions.first_after(self._swept_through) or 0
         if not self.positions:
             self._sweeps = 0
