@@ -127,6 +127,35 @@ def test_events_with_a_shared_key_wait_for_its_one_run():
     assert sorted(sent) == list(range(EVENTS // 2))
 
 
+def test_outcomes_that_arrive_while_a_batch_is_logged_share_a_commit(monkeypatch):
+    monkeypatch.setattr("journal._engine.runtime.crew._LOG_SECONDS_MAX", TIMEOUT_SECONDS)
+    write_line, everyone, others = BlockingStub(), threading.Barrier(EVENTS), threading.Semaphore(0)
+    ended = []
+
+    def note(line):
+        if line.event == "effect_accepted":
+            write_line()
+
+    def run(number):
+        everyone.wait(TIMEOUT_SECONDS)
+        if number:
+            others.acquire(timeout=TIMEOUT_SECONDS)
+            ended.append(number)
+
+    with opened(RecordingLogger(note)) as j:
+        call = BackgroundCall(lambda: recover(j, lambda e: [Intent(("send", e.data), lambda: run(e.data))]))
+        write_line.wait_until_entered()
+        before = j.store.stats().commits
+        for count in range(1, EVENTS):
+            others.release()
+            wait_until(lambda count=count: len(ended) == count)
+            time.sleep(0.01)  # Each would have time for a commit of its own.
+        write_line.open()
+
+        assert call.result().ran == EVENTS
+        assert j.store.stats().commits - before <= EVENTS // 4
+
+
 def test_blocked_logger_does_not_keep_other_outcomes_from_being_committed():
     send, write_line, is_first = BlockingStub(), BlockingStub(), itertools.chain([True], itertools.repeat(False))
     everyone = threading.Barrier(EVENTS)
