@@ -6,14 +6,12 @@ That only saves work. If the worker goes ahead, it waits for the caller's effect
 from __future__ import annotations
 
 import time
-from typing import Any, Final
+from typing import Final
 
 from journal.sagas import door
-from journal.sagas.decisions import Decisions
-from journal.sagas.declarations import Step
-from journal.sagas.definition import SagaDefinition
+from journal.sagas.replay import Known
 from journal.sync import Journal
-from journal.values import Committed, Loaded
+from journal.values import Committed
 
 IN_CALLER: Final = "$run"
 """Marks the first event of a saga that `run` has started, in its metadata."""
@@ -23,27 +21,24 @@ _PATIENCE_SECONDS: Final = 5.0
 """How long it waits at most. A step may hang, and the consumer can't stop meanwhile."""
 
 
-def wait_for_caller(j: Journal, first: Committed) -> Loaded[Any]:
-    """Return a saga's state once its caller has stopped running it, or has had enough time for that."""
+def wait_for_caller(j: Journal, first: Committed, *, may_wait: bool) -> Known | None:
+    """Return a saga's state once its caller has stopped running it, or has had enough time for that.
+
+    Return `None` if the caller has left nothing to do. A saga that is done may still have a step to resend.
+    """
     age = max(door.now(j) - first.at_ns, 0) / 1e9
     now = time.monotonic()
     check_at, gives_up_at = now + _CHECK_SECONDS - age, now + _PATIENCE_SECONDS - age
     seen = first.position
     while True:
-        door.wait_for_event(j, first.stream, seen, check_at - time.monotonic())
-        loaded = j.load(first.stream)
+        door.wait_for_event(j, first.stream, seen, check_at - time.monotonic() if may_wait else 0)
+        loaded, unfinished = door.view_event(j, first)
+        if loaded.state.status == "done" and not loaded.state.skipped and not unfinished:
+            return None
         now = time.monotonic()
-        if loaded.state.status != "running" or now >= gives_up_at:
-            return loaded
+        is_over = loaded.state.status != "running" or not may_wait or now >= gives_up_at
+        if is_over or (now >= check_at and not door.is_any_running(j, unfinished)):
+            return loaded.state, loaded.sequence
         if now >= check_at:
-            if not door.has_running_effect(j, first.position):
-                return loaded
             check_at = now + _CHECK_SECONDS
         seen = loaded.cursor
-
-
-def has_nothing_left(saga: SagaDefinition, state: Decisions[Any]) -> bool:
-    """Return whether a saga is done, and can't have passed a step that an operator might resend."""
-    steps = (saga.by_name.get(step.name) for step in state.steps)
-    may_have_passed = any(step is None or (isinstance(step, Step) and step.may_pass_in_doubt) for step in steps)
-    return state.status == "done" and not state.skipped and not may_have_passed

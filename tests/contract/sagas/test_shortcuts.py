@@ -4,10 +4,11 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 import journal
-from journal import NotPerformed, Refused, Saga, Step, Undo
+from journal import NotPerformed, Refused, Saga, Step, Uncertain, Undo
 from tests.contract.sagas.shop import OPERATOR, Order, Orders, elsewhere
 from tests.support.stubs import Stub
 from tests.support.threads import wait_until
+from tests.support.timed_work import NEVER_SECONDS
 
 
 def test_pause_since_the_last_run_stops_the_next_saga(shop):
@@ -98,3 +99,37 @@ def test_worker_resends_a_step_that_run_has_passed_in_doubt(shop):
     orders.j.admin.resolve(("order/1", "step", "note"), NotPerformed("not in the CRM"), **OPERATOR)
 
     assert (orders.work(), shop.done) == ([], ["charge", "note"])
+
+
+def test_worker_resends_a_step_that_run_has_passed_with_the_consent_of_an_operator(shop):
+    orders = shop.release(shop.step("ship", undo="impossible"), shop.step("note", undo=None))
+    key = ("order/1", "step", "note")
+    shop.before["note"] = TimeoutError()
+    orders.run("1", Order())
+    orders.j.admin.resolve(key, Uncertain(), **OPERATOR)
+    assert orders.run("1", Order()).status == "done"
+    shop.before.clear()
+
+    orders.j.admin.resolve(key, NotPerformed("not in the CRM"), **OPERATOR)
+
+    assert (orders.work(), shop.done) == ([], ["ship", "note"])
+
+
+def test_waits_for_callers_leave_workers_for_other_sagas(new_journal_location, monkeypatch):
+    monkeypatch.setattr("journal.sagas.callers._CHECK_SECONDS", NEVER_SECONDS)
+    failed = set()
+
+    def charge(order):
+        if order.input and order.id not in failed:
+            failed.add(order.id)
+            raise NotPerformed("503")
+
+    saga = Saga("order", bool, [Step("charge", charge, undo=None)])
+    with journal.open(new_journal_location(), create=True, state=saga.reducer) as j:
+        for number in range(4):
+            saga.run(j, str(number), True)
+        saga.start(j, "healthy", False)
+        with saga.consumer(j, concurrency=4):
+            wait_until(lambda: saga.get(j, "healthy").status == "done")
+            for number in range(4):  # This ends the one wait that there is.
+                saga.run(j, str(number), True)
