@@ -13,8 +13,8 @@ SAMPLES_PER_ROUND = 2
 QUICK_EVENTS = 2
 CPU_RATIO_MAX = 1.25
 RATE_RATIOS_MIN = {
-    "LMDB": {"ordered": 0.9, "consume": 0.9, "drain": 0.9, "streams": 0.95, "instant": 0.5, "settled": 0.5},
-    "PostgreSQL": {"ordered": 0.9, "consume": 0.9, "drain": 0.9, "streams": 0.95},
+    "LMDB": {"ordered": 0.9, "consume": 0.9, "drain": 0.9, "streams": 1, "instant": 0.5, "settled": 0.5},
+    "PostgreSQL": {"ordered": 0.9, "consume": 0.9, "drain": 0.9, "streams": 1},
 }
 
 

@@ -67,6 +67,7 @@ def test_each_saved_result_names_a_commit() -> None:
         ("overview", "The cost of logging", (0, 3)),
         ("throughput/rows", "Rows per second", (0, 1, 2, 3)),
         ("throughput/rows", "Milliseconds for", (0, 1, 2, 3)),
+        ("throughput/rows", "Time and peak", (0, 1, 2, 3)),
         ("throughput/sagas", "Milliseconds for `unfinished`", (0, 1)),
         ("throughput/limit", "## LMDB", (0, 1, 3, 5, 6)),
         ("throughput/limit", "## PostgreSQL", (0, 1, 3, 5, 6)),
