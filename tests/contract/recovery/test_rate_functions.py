@@ -7,7 +7,7 @@ import pytest
 
 from journal import Intent, Retry
 from recovery.rates import Limit
-from tests.contract.recovery.test_rate_limits import EACH_WALK, Texts, gaps, place, spaced
+from tests.contract.recovery.texts import EACH_WALK, Texts, gaps, place, spaced
 from tests.contract.recovery.traffic import SLOW, Traffic, now
 from tests.support.virtual_time import run_in_virtual_time
 

@@ -6,7 +6,6 @@ import random
 import threading
 from collections import defaultdict
 from enum import StrEnum
-from itertools import pairwise
 
 import pytest
 
@@ -14,53 +13,20 @@ import journal
 from journal import Intent, NotPerformed, Retry, RetryAfter
 from journal.errors import JournalClosedError
 from journal.values.admin import Outage
+from tests.contract.recovery.texts import EACH_WALK, Texts, gaps, place, spaced
 from tests.contract.recovery.traffic import QUICK, REFUSED, Reply, Traffic, now
 from tests.support.threads import wait_until
 from tests.support.virtual_time import run_in_virtual_time
-
-EACH_WALK = pytest.mark.parametrize(
-    "options",
-    [{}, {"concurrency": 4}, {"keep_going": True}, {"keep_going": True, "concurrency": 4}],
-    ids=["plain", "concurrency", "keep_going", "keep_going with concurrency"],
-)
-
-
-def gaps(times):
-    return [later - earlier for earlier, later in pairwise(times)]
 
 
 def about(value):
     return pytest.approx(value, abs=0.01)
 
 
-def spaced(intervals):
-    """Match gaps that are up to 5% longer than these intervals, but not shorter."""
-    return [pytest.approx(interval * 1.025, abs=interval * 0.026) for interval in intervals]
-
-
 def limited(per_second):
     traffic = Traffic()
     traffic.open_options["rate_limits"] = {"sms": per_second}
     return traffic
-
-
-class Texts:
-    """An `intents` function with one text for each event. `options` are those of its intents."""
-
-    def __init__(self, **options):
-        self.sent_at = []
-        self.options = {"run": self.send, "provider": "sms"} | options
-
-    def __call__(self, event):
-        return [Intent(event.effect_key("text"), **self.options)]
-
-    async def send(self):
-        self.sent_at.append(now())
-
-
-async def place(j, count):
-    for number in range(count):
-        await j.append(f"order-{number}", "shipped", op_id="shipped")
 
 
 def recover(intents, count, per_second, **options):
