@@ -9,13 +9,14 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from journal._base.format.tables import STREAMS, TIMER_LISTS, identity_key
+from journal._base.format.tables import STREAMS, TIMER_LISTS
 from journal._base.primitives.requests import Steps
 from journal._base.storage import NotEmptyError, Receipt, SpaceClass, Write, sequence_guard
 from journal._engine.commands.execution import CommandCall
 from journal._engine.effects.steps import command_event_id, step_row_keys
-from journal._engine.log.append import new_record
+from journal._engine.log.append import guards_and_records
 from journal._engine.log.new_operation import Appended
+from journal._engine.log.streams import FIRST_EPOCH
 from journal.errors import CorruptRecordError, JournalFullError
 from journal.values import Committed
 from recovery.chains import Foreseen
@@ -26,7 +27,7 @@ class ForeseenEvent:
 
     def __init__(self, call: CommandCall, cause: Committed, foreseen: Foreseen) -> None:
         self._call = call
-        self._epoch = cause.epoch
+        self._was_reset = cause.epoch != FIRST_EPOCH.number
         self._foreseen = foreseen
         self._operation = call.new_operation(cause.stream, command_event_id(call.key, 1), foreseen.data)
 
@@ -35,16 +36,16 @@ class ForeseenEvent:
         call, operation, stream_read = self._call, self._operation, self._foreseen.stream_read
         ctx, stream = call.ctx, operation.stream
         needs_application = call.hooks.has_checks or call.hooks.tags
-        must_read = ctx.store.is_restored or (ctx.drains_outbox and ctx.assumed_empty is None)
+        must_read = ctx.store.is_restored or self._was_reset or (ctx.drains_outbox and ctx.assumed_empty is None)
         if needs_application or must_read or stream_read.sequence is None or not stream_read.allows_new_effects:
             return None
         steps = call.step_records([-1])
-        new_keys = [identity_key(stream, self._epoch, operation.op_id), *step_row_keys(steps[0].key)]
-        guards = dict.fromkeys([*new_keys, TIMER_LISTS + stream.encode()], 0)
+        guards, events = guards_and_records([operation], {stream: FIRST_EPOCH}, ctx.now())
+        guards |= dict.fromkeys([*step_row_keys(steps[0].key), TIMER_LISTS + stream.encode()], 0)
         guards[STREAMS + stream.encode()] = sequence_guard(stream_read.sequence)
         write = Write(
             guards | call.guards | outcome.guards,
-            [*outcome.records, new_record(operation, self._epoch, ctx.now()), *steps],
+            [*outcome.records, *events, *steps],
             [*outcome.rows, *self._foreseen.rows],
             SpaceClass.NEW_WORK,  # The space that is reserved for outcomes isn't for events.
             answer=Appended([operation]),

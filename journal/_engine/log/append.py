@@ -118,7 +118,7 @@ def commit_operations(
     while new:
         if any(map(_has_erasures, epochs.values())):
             yield from _check_not_erased(new, epochs)
-        guards, records = _guards_and_records(new, epochs, ctx.now())
+        guards, records = guards_and_records(new, epochs, ctx.now())
         # A stream whose events were all repeats gets no record, so the commit must leave its state alone.
         written_epochs = {each.stream: epochs[each.stream] for each in new}
         restored_at = ctx.store.restored_at
@@ -293,7 +293,7 @@ def _epochs_of(hooks: Hooks, operations: list[NewOperation], conflict: storage.C
     return epochs
 
 
-def _guards_and_records(
+def guards_and_records(
     operations: Iterable[NewOperation], epochs: dict[str, Epoch], at: int
 ) -> tuple[dict[bytes, int], list[OperationRecord]]:
     """Return guards which require that the epochs are current and the IDs are new, and the records to append."""
@@ -301,25 +301,23 @@ def _guards_and_records(
     for stream, epoch in epochs.items():
         guards[tables.EPOCHS + stream.encode()] = epoch.position
     for each in operations:
-        number = epochs[each.stream].number
+        number, payload = epochs[each.stream].number, each.draft[0]
         guards[tables.identity_key(each.stream, number, each.op_id)] = 0
-        records.append(new_record(each, number, at))
+        metadata = each.metadata
+        digest = packing.digest(payload + metadata)
+        records.append(
+            OperationRecord(
+                stream=each.stream,
+                epoch=number,
+                op_id=each.op_id,
+                actor=each.actor,
+                at=each.original_at or at,
+                payload_hash=digest,
+                payload=payload,
+                metadata=metadata,
+            )
+        )
     return guards, records
-
-
-def new_record(operation: NewOperation, epoch: int, at: int) -> OperationRecord:
-    """Return the record that stores an event."""
-    payload, metadata = operation.draft[0], operation.metadata
-    return OperationRecord(
-        stream=operation.stream,
-        epoch=epoch,
-        op_id=operation.op_id,
-        actor=operation.actor,
-        at=operation.original_at or at,
-        payload_hash=packing.digest(payload + metadata),
-        payload=payload,
-        metadata=metadata,
-    )
 
 
 def find(reader: storage.Reader, hooks: Hooks, stream: str, op_id: str | UUID) -> _Result | None:

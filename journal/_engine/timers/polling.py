@@ -37,6 +37,13 @@ def searches_for_work(now: int) -> list[Callable[[Reader], object]]:
     return [methodcaller("scan", start, end, 1) for start, end in ranges]
 
 
+def has_work(ctx: Context, reader: Reader) -> bool:
+    """Return whether `fire_before_recovery` has any work. A local store without timers pays for only one scan."""
+    if not ctx.store.is_remote and not reader.scan(TIMER_QUEUES, _QUEUES_END, 1):
+        return False
+    return any(storage.read_together(reader, *searches_for_work(ctx.now())))
+
+
 def _has_timers(reader: Reader) -> bool:
     return bool(reader.scan(TIMER_QUEUES, _QUEUES_END, 1))
 

@@ -76,4 +76,4 @@ def test_looking_for_enqueued_events_adds_no_round_trip_to_a_command_step(
     with journal.open(postgres_url, create=True, state=TOTAL) as j:
         count_trips(10)  # The command learns that its streams are new.
 
-        assert count_trips(20) - count_trips(15) == 5 * 2  # One reads how it has ended, and one commits.
+        assert count_trips(20) - count_trips(15) == 5  # Each step only commits.
