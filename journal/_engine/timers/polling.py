@@ -39,7 +39,7 @@ def searches_for_work(now: int) -> list[Callable[[Reader], object]]:
 
 def has_work(ctx: Context, reader: Reader) -> bool:
     """Return whether `fire_before_recovery` has any work. A local store without timers pays for only one scan."""
-    if not ctx.store.is_remote and not reader.scan(TIMER_QUEUES, _QUEUES_END, 1):
+    if not ctx.store.is_remote and not _has_timers(reader):
         return False
     return any(storage.read_together(reader, *searches_for_work(ctx.now())))
 
