@@ -4,10 +4,12 @@ Such an effect is *orphaned*. Its key may have been renamed, or may contain a ra
 the same work again under a new key. An orphan stops its event in three cases:
 
 1. It is unfinished, so that nothing would ever finish it. `Source.find_orphan` finds those.
-2. An effect with a new key is about to take its place. `find_replaced` decides that.
+2. An effect with a new key is about to take its place, for example because "charge" was renamed to "pay".
+   `find_replaced` decides that.
 3. It may have happened, but is in `EventWork.left_out`, because an effect before it has now failed permanently.
 
-A finished effect whose place nothing takes has simply been removed, and stops nothing.
+If a finished effect disappears and no new key takes its place, it has simply been removed from the code. That doesn't
+stop the event.
 """
 
 from __future__ import annotations
@@ -42,7 +44,7 @@ _KEYS_MAX: Final = 10
 
 
 def check_sequence(source: Source[C, E], work: EventWork[C, E]) -> Steps[Stop | None]:
-    """Return the stop at an unfinished effect that a sequence lacks, or `None` if a handler may return it.
+    """Return a `Stop` if an unfinished effect is missing from an event's list, unless a handler may still return it.
 
     For example, a charge fails permanently, and the process dies while running the cancellation that its
     `on_permanent_failure` returned. After the restart, that cancellation isn't in the list from `intents`, but it
@@ -64,8 +66,9 @@ def check_sequence(source: Source[C, E], work: EventWork[C, E]) -> Steps[Stop | 
         elif status.name == "failed":  # Likewise, a command's `on_refused` was removed.
             return new_stop(work.committed, None, "failed", status.error)
         elif status.name == "handled":
-            # The event's own failure shows that it had finished all earlier effects. Another caller's failure
-            # doesn't, and a new effect before it could then be the orphan under another key.
+            # If this event recorded the failure, it had finished all the effects before it, so the unfinished effect
+            # must come from the handler. If another event or consumer recorded the failure, we can't conclude that: a
+            # new effect earlier in the list could be the orphan under another key.
             return orphan if status.is_foreign and has_new_effect else None
     # Report a possible rename first, or someone who has removed the unfinished step on purpose could overlook it.
     if with_new_keys and (replaced := stop_at_replaced(source, work, with_new_keys[0])):
@@ -74,7 +77,7 @@ def check_sequence(source: Source[C, E], work: EventWork[C, E]) -> Steps[Stop | 
 
 
 def stop_at_replaced(source: Source[C, E], work: EventWork[C, E], new: E) -> Stop | None:
-    """Return the stop at a begun effect whose place the new key of an effect would take, if there is one."""
+    """Return a `Stop` if the effect `new` would take the place of an effect that the event has already begun."""
     key = find_replaced(work)
     if key is None:
         return None
@@ -82,7 +85,7 @@ def stop_at_replaced(source: Source[C, E], work: EventWork[C, E], new: E) -> Sto
 
 
 def stop_at_unfinished(source: Source[C, E], work: EventWork[C, E], new: E | None = None) -> Steps[Stop | None]:
-    """Return the stop at an unfinished orphan, if there is one. `new` is the effect that is about to start."""
+    """Return a `Stop` if the event has an unfinished orphan. `new` is the effect that is about to start."""
     key = yield from source.find_orphan(work)
     if key is None:
         return None
@@ -90,12 +93,15 @@ def stop_at_unfinished(source: Source[C, E], work: EventWork[C, E], new: E | Non
 
 
 def may_be_replaced(work: EventWork[C, E]) -> bool:
-    """Return whether an event's effects lack one that it has begun."""
+    """Return whether an effect that an earlier turn has begun is missing from this turn's effects so far."""
     return not _asked_for(work).issuperset(each.encoded_key for each in work.begun)
 
 
 def find_replaced(work: EventWork[C, E]) -> bytes | None:
-    """Return the encoded key of the effect whose place the event's next effect would take, if that has a new key.
+    """Return the encoded key of the begun effect that the event's next effect would replace, or `None`.
+
+    Call this when the next effect has a new key. For example, if an earlier turn began "reserve" and "charge", and this
+    turn asks for "reserve" and "pay", the result is the key of "charge".
 
     Once the replay has caught up with the earlier turns, this empties `work.begun`, which ends the check for this turn.
     """
@@ -106,11 +112,11 @@ def find_replaced(work: EventWork[C, E]) -> bytes | None:
     for each in work.begun:
         if each.encoded_key not in asked_for:
             missing.append(each.encoded_key)
-        elif each.is_handled and each.encoded_key not in work.handled_keys:  # The later ones are its handler's.
+        elif each.is_handled and each.encoded_key not in work.handled_keys:  # Its handler began the rest.
             break
 
-    # The replay has got as far as this effect. It isn't always the latest one, because a release may have inserted a
-    # step in front, which was then begun last.
+    # Find the last effect that the replay has passed, as an index into `work.begun`. That isn't always the highest
+    # index among the passed effects, because a release may have inserted a step in front, which was then begun last.
     reached = next((indexes[key] for key in reversed(passed) if key in indexes), -1)
     if next_missing := next((key for key in missing if indexes[key] > reached), None):
         return next_missing
@@ -129,7 +135,8 @@ def _explain(work: EventWork[C, E], encoded_key: bytes, new: E | None) -> str:
         return _UNFINISHED
     if work.iterator is not None:
         return _PRECEDED.format(producer=work.producer, keys=repr(new.intent.key))
-    # Name all of them. The first may be an inserted step, and keeping the old intent would then let a renamed one run.
+    # Name all the new keys. The first may be an inserted step, and a later one the renamed effect. Someone who only saw
+    # the first would add the old intent back, and the renamed effect would then run a second time.
     begun = {each.encoded_key for each in work.begun}
     keys = [repr(each.intent.key) for each in work.effects[len(work.outcomes) :] if each.encoded_key not in begun]
     if len(keys) > _KEYS_MAX:
