@@ -69,14 +69,16 @@ class CrashReport(msgspec.Struct, frozen=True):
         crash_count: The number of crashes that were tested.
         duplicated: Effects that the provider performed too often.
         lost: Effects that the provider did not perform, or only in part, and that are not recorded as uncertain.
-        unsettled: Effects that are still interrupted or failed after all restarts. An effect that always fails is not
-            listed if it never reaches the provider and does not stop `recover`, and neither is one that gives up. If
-            the command of an `Execute` keeps failing, its event is listed, with the key `(stream, op_id)`.
+        unsettled: Effects that are still interrupted or failed after all restarts. An effect that gives up isn't
+            listed. Neither is an effect that always fails, provided that it never reaches the provider and doesn't stop
+            `recover`. If the command of an `Execute` keeps failing, its event is listed, with the key
+            `(stream, op_id)`.
         uncertain: Effects that are recorded as uncertain, and that the provider had not fully performed at the crash.
             Those that are uncertain because their retry failed permanently are listed here too.
         overlooked: Effects that are recorded as uncertain, although the provider had performed them. If a
             `reconcile` lookup asked a `FakeProvider` and still missed the effect, `Violation.reason` is set.
-        unreached: Effects that did not happen while another effect is uncertain, which may have stopped the service.
+        unreached: Effects that didn't happen, possibly because another effect is uncertain and has stopped the service
+            before it got to them.
         untested: The number of crashes that were not tested, because of `points_max` or because the service did not
             reach that point again.
         untraced: Files that call the journal, but at whose lines no crash is tested, such as installed packages.

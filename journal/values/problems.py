@@ -30,7 +30,8 @@ class Remedy(msgspec.Struct, _Response, frozen=True, repr_omit_defaults=True):
         outcome: For a resolution, the outcome to which `purpose` refers. If it is `None`, the choice is yours.
         subject: A short name for what it applies to, such as "row 'bob'" or "step 'charge' of order/7". It is empty if
             that is the whole journal.
-        position: The position of the first event that it covers, if `arguments` doesn't have a `position`.
+        position: The position of the first event that the action covers. It's only set if `arguments` has no
+            `position`.
     """
 
     action: str
@@ -50,13 +51,15 @@ class Problem(msgspec.Struct, _Response, frozen=True, repr_omit_defaults=True):
     an effect describe the first one that has this cause, preferring one that needs an operator.
 
     Attributes:
-        reason: The kind of problem. That of a consumer has one of the values of `CursorStatus.reason`, or:
+        reason: The kind of problem. For a consumer, it's one of the values of `CursorStatus.reason`, or one of these:
 
-            - `outage`: `provider` keeps failing, and `count` streams wait for it. It stands for their failures too.
-              If `provider` is `None`, the consumer's own circuit breaker is open.
-            - `at-limit`: so many effects are in doubt that no new one begins at `provider`, or else in the consumer.
+            - `outage`: `provider` keeps failing, and `count` streams wait for it. Their failures aren't listed
+              separately. If `provider` is `None`, the consumer's own circuit breaker is open.
+            - `at-limit`: so many effects are in doubt that no new effect starts at `provider`. If `provider` is `None`,
+              that applies to the whole consumer.
             - `slow`: `provider` isn't failing, but has more events than its slots or its rate limit can take.
-            - `stopped`: the consumer has work but no process, and hasn't been in that state for five minutes yet.
+            - `stopped`: the consumer has work, but no process is running it. After five minutes, this becomes
+              `unattended`.
             - `overdue`: the event has been waiting behind a failure for a week.
             - `parked`, `queued`, `retry-failed`: an operator has parked the event, and may have asked for its retry.
 
@@ -92,7 +95,7 @@ class Problem(msgspec.Struct, _Response, frozen=True, repr_omit_defaults=True):
         blocks_others: Whether it also blocks other streams than those of its own events.
         may_have_happened: Whether that event has an unfinished effect that may have happened.
         worker: The process that you may have to restart or whose log has the details, as `<host>:<process ID>`.
-        rows: A table of the first things that `count` counts, such as effects or lost requests, for people to read.
+        rows: A human-readable table of the first few affected items, such as effects or lost requests.
         advice: What to do, in English, with a line for each paragraph.
         remedies: The actions that you can take, starting with the most likely one.
     """

@@ -39,9 +39,10 @@ class Row(msgspec.Struct, frozen=True):
     """One version of a row, as `Journal.run_rows` passes it to `intents`.
 
     Attributes:
-        id: The row's ID. An effect whose key has only this runs once for the row.
+        id: The row's ID. If an effect's key contains this but not `version`, the effect runs once for the row.
         data: The row's data as it was stored, or `None` if the row was removed.
-        version: A digest of the row's versions so far. An effect whose key also has this runs after each change.
+        version: A digest of the row's versions so far. If an effect's key contains this as well as `id`, the effect
+            runs again after each change.
     """
 
     id: str
@@ -57,7 +58,7 @@ class LeftRow(msgspec.Struct, frozen=True):
         state: Why it isn't finished:
 
             - `waiting`: a later run should finish it.
-            - `missing`: the last run wasn't given the row. Give it again, or else remove or dismiss it.
+            - `missing`: the row wasn't in the `rows` of the last run. Pass it again, or else remove or dismiss it.
             - `rejected`: an effect has failed permanently. Correct the row, or else resend or dismiss it.
             - `changed`: an effect was already sent with another `request`. Change the row back.
             - `uncertain`: an effect may or may not have happened. Find out, and resolve it.

@@ -88,22 +88,27 @@ def commit_operations(
     assumed_epochs: Mapping[str, Epoch] = {},
     used_streams: Collection[str] = (),
 ) -> Steps[list[_Result]]:
-    """Commit those of some distinct events that are not stored yet, and return the results of all in order.
+    """Commit the events that aren't stored yet, and return a result for each of `operations`, in order.
+
+    `operations` must not contain the same ID twice for one stream.
 
     To avoid a read, the first write assumes that the cached epochs are current and that every op_id is new. If not, the
     store returns a `Conflict` with the current epochs and the existing events, and the rest are written again.
 
-    Without `commit`, the events go after those that are enqueued for their streams. With it, the caller sees to that.
+    Any events that wait in the outbox for these streams have to be appended first. This function drains them, unless
+    you pass your own `commit` function, in which case you have to.
 
-    If `commit` guards the epochs of some streams, pass those as `assumed_epochs`. Its guards replace the guards with
-    the same keys here, so both must agree. For a command, `used_streams` are all those that it has used.
+    If `commit` guards the epochs of some streams, pass those as `assumed_epochs`. The guards of `commit` override this
+    function's guards for the same keys, so both must assume the same epochs. For a command, pass every stream that it
+    has used as `used_streams`.
 
     Raises:
-        IdentityConflictError: An op_id is stored with other content, or `is_indivisible` is set and some are stored,
-            but not all in one commit. Also raised for an op_id that was erased in an earlier epoch.
-        JournalBusyError: For `wait_timeout`, other processes kept building a tag that the handle lacks. Also raised
-            if a restore holds one of the streams, and this request is not the next one that it has lost, or if
-            one of the streams has an enqueued event that this handle can't append.
+        IdentityConflictError: An op_id is stored with other content, or `is_indivisible` is set and some of the events
+            are already stored, but one earlier commit hasn't stored them all. Also raised for an op_id that was erased
+            in an earlier epoch.
+        JournalBusyError: Other processes kept building a tag that this handle lacks until `wait_timeout` had passed.
+            Also raised if a stream is on hold after a restore and this isn't the next lost request that the stream is
+            waiting for, or if a stream has an enqueued event that this handle can't append.
     """
     assumed_empty = ctx.assumed_empty
     if ctx.drains_outbox and commit is None and assumed_empty is None:
@@ -129,12 +134,14 @@ def commit_operations(
         conflict = None
         tagging = storage.Write()  # If the tags raise, there is a conflict and nothing is written.
         try:
-            # If the server has failed over without this handle knowing, a stream may be held although we have no
-            # guard. The write then fails on its `restored_at`.
+            # If the server has failed over without this handle knowing, a stream may be on hold although we have no
+            # guard for that. This is safe, because the write's `restored_at` will be out of date, and the store will
+            # reject it.
             tagging = yield from tags.prepare(ctx, hooks, new, restored_at, are_new=are_new)
             guards |= tagging.guards
         except InvalidOperationError:
-            # A tag must not fail an event that turns out to be a repeat.
+            # A tag's function has raised. If the event is already stored, the retry must still succeed, so check for a
+            # repeat before we report the error.
             conflict = yield from Read(partial(_find_conflict, guards))
             if conflict is None:
                 raise
@@ -199,7 +206,10 @@ def commit_operations(
 def _drain_first(
     ctx: Context, hooks: Hooks, operations: list[NewOperation], expected: Mapping[str, int]
 ) -> Steps[None]:
-    """Append the enqueued events of a write's streams. A write that only repeats stored events needn't wait for any."""
+    """Append the events that wait in the outbox for a write's streams.
+
+    If they can't be appended yet, raise, unless the write only repeats events that are already stored.
+    """
     try:
         yield from ctx.drain_streams(ctx, hooks, {*expected, *(each.stream for each in operations)}, "this write")
     except JournalBusyError:
@@ -211,7 +221,9 @@ def _drain_first(
 def _pass_holds(
     ctx: Context, new: list[NewOperation], used_streams: Collection[str], rows: dict[bytes, storage.StoredRow | None]
 ) -> Steps[dict[bytes, int]]:
-    """Raise `JournalBusyError` if new events would change or rely on a held stream, and aren't its next lost events.
+    """Raise `JournalBusyError` if new events would change or rely on a stream that is on hold after a restore.
+
+    Such a stream only accepts the events that the restore has lost, in their original order.
 
     `rows` has each stream's hold, or `None`, as the last conflict showed it. Return guards that make the next write
     fail if one of those holds has changed.
@@ -275,7 +287,7 @@ def _find_conflict(guards: dict[bytes, int], reader: storage.Reader) -> storage.
 
 
 def _are_one_commit(results: Collection[_Result]) -> bool:
-    """Return whether stored events have consecutive positions and, as far as that is still known, one time."""
+    """Return whether stored events have consecutive positions and the same time. Compacted events have no time."""
     positions = [each.position for each in results]
     times = {each.at_ns for each in results if isinstance(each, Committed)}
     return max(positions) - min(positions) < len(positions) and len(times) <= 1

@@ -45,16 +45,16 @@ class Tag(msgspec.Struct, Generic[Event], frozen=True):
     in `tags`. Then `j.read(by_name("ann"))` yields the events with that value. In a command, `tx.read(by_name("ann"))`
     also runs the command again if another such event is stored first.
 
-    A tag covers the events that were stored before it was declared, or by a process that lacks it. The next read
-    indexes those first. Only a hash of each value is stored.
+    A tag covers the events that were stored before it was declared, and those that a process without the tag has
+    stored. The next read indexes those events first. Only a hash of each value is stored.
 
     Attributes:
         name: The name under which the index is stored. Choose a new one whenever a stored event would get other values.
         events: The class, or union of classes, of the events that the tag covers, after any `upcast`.
         values: `values(event)` returns a `str`, a `UUID`, a collection of them, or `None`. It must depend only on the
             event, and must not modify it or call a journal. If it raises or returns anything else, the append or the
-            read raises `InvalidOperationError`. So does a write with over 50,000 values beyond one for each event
-            and tag.
+            read raises `InvalidOperationError`. You get the same error if one write has too many values. Each event's
+            first value for each tag is free, and the write may have 50,000 more in total.
         past_compacted: Prefixes of the streams whose compacted events the tag can do without.
 
     Raises:
