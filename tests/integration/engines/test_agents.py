@@ -1,7 +1,6 @@
 """Run the guide to agents' tools with scripted models, in a plain loop and in the real frameworks."""
 
 import asyncio
-import contextlib
 import json
 import signal
 import subprocess
@@ -236,6 +235,14 @@ def test_malformed_reply_is_not_recorded(j: journal.Journal) -> None:
     assert chat("message-1", "Refund order 7.") == "500 cents refunded."
 
 
+def test_model_that_returns_nothing_does_not_end_the_turn(j: journal.Journal) -> None:
+    chat = partial(import_module("agent").chat, j, Mock(side_effect=[None, {"text": "Hi."}]), "chat-1")
+    with pytest.raises(msgspec.ValidationError):
+        chat("message-1", "Hello.")
+
+    assert chat("message-1", "Hello.") == "Hi."
+
+
 def test_lost_reply_is_listed_as_a_failed_effect_until_the_model_answers(j: journal.Journal) -> None:
     chat = plain_chat(j, Mock(side_effect=[TimeoutError, 500, None]))
     with pytest.raises(TimeoutError):
@@ -288,7 +295,7 @@ def reject_prompt(status: int, message: str) -> None:
 @each_agent
 @pytest.mark.parametrize("status", [400, 413])
 @pytest.mark.parametrize("length, refunds", [(200, 0), (90, 1)], ids=["at once", "after a refund"])
-def test_newer_message_ends_a_rejected_turn_and_keeps_its_refunds(
+def test_bad_prompt_ends_its_turn_and_keeps_its_refunds_for_the_next_one(
     j: journal.Journal, new_chat: NewChat, status: int, length: int, refunds: int
 ) -> None:
     prompts: list[list[str]] = []
@@ -305,35 +312,91 @@ def test_newer_message_ends_a_rejected_turn_and_keeps_its_refunds(
     text = "Refund order 7.".ljust(length, "!")
     with pytest.raises(TimeoutError):
         chat("message-1", text)
-    with pytest.raises(anthropic.APIStatusError, match="too long"):
-        chat("message-1", text)
 
+    assert chat("message-1", text) == "I can't process that."
     assert chat("message-2", "Thanks.") == "Thanks."
     assert prompts[-1].count("500 cents refunded.") == count_refunds() == refunds
 
 
+class Account:
+    """A policy that rejects any prompt while it has no credit, and a prompt with the text "Bad." at any time."""
+
+    def __init__(self) -> None:
+        self.has_credit = False
+        self.accepted: list[str] = []
+
+    def __call__(self, texts: list[str]) -> int | None:
+        if not self.has_credit:
+            reject_prompt(400, "Your credit balance is too low")
+        if "Bad." in texts:
+            reject_prompt(400, "invalid content")
+        self.accepted = texts
+        return insist(texts)
+
+
 @each_agent
-def test_turn_that_is_rejected_for_lack_of_credit_is_answered_after_a_top_up(
-    j: journal.Journal, new_chat: NewChat
+@pytest.mark.parametrize("first, kept", [("Hello.", "Hello."), ("Bad.", "(removed)")])
+def test_messages_that_are_sent_without_credit_are_answered_after_a_top_up(
+    j: journal.Journal, new_chat: NewChat, first: str, kept: str
 ) -> None:
-    has_credit = True
+    account = Account()
+    chat = new_chat(j, account)
+    messages = {"message-1": first, "message-2": "Refund order 7.", "message-3": "Are you there?"}
+    for message_id, text in messages.items():
+        with pytest.raises(anthropic.BadRequestError, match="credit"):
+            chat(message_id, text)
+    account.has_credit = True
+
+    answers = [chat(message_id, text) for message_id, text in messages.items()]
+
+    assert answers[1:] == ["500 cents refunded.", "Are you there?"]
+    assert account.accepted[0] == kept
+    assert count_refunds() == 1
+
+
+def test_plain_loop_answers_messages_without_credit_even_if_they_are_not_sent_again(j: journal.Journal) -> None:
+    account = Account()
+    chat = plain_chat(j, account)
+    for message_id, text in [("message-1", "Refund order 7."), ("message-2", "Are you there?")]:
+        with pytest.raises(anthropic.BadRequestError):
+            chat(message_id, text)
+    account.has_credit = True
+
+    chat("message-3", "Thanks.")
+
+    assert "Are you there?" in account.accepted
+    assert count_refunds() == 1
+
+
+@each_agent
+def test_top_up_right_after_a_rejection_does_not_end_the_turn(j: journal.Journal, new_chat: NewChat) -> None:
+    account = Account()
 
     def policy(texts: list[str]) -> int | None:
-        if not has_credit:
-            reject_prompt(400, "Your credit balance is too low")
+        try:
+            return account(texts)
+        finally:
+            account.has_credit = True
+
+    assert new_chat(j, policy)("message-1", "Refund order 7.") == "500 cents refunded."
+
+
+@each_agent
+def test_history_that_is_too_long_does_not_end_the_turn(j: journal.Journal, new_chat: NewChat) -> None:
+    messages_max = 2
+
+    def policy(texts: list[str]) -> int | None:
+        if len(texts) > messages_max:
+            reject_prompt(400, "prompt is too long")
         return insist(texts)
 
     chat = new_chat(j, policy)
     chat("message-1", "Hello.")
-    has_credit = False
     with pytest.raises(anthropic.BadRequestError):
         chat("message-2", "Refund order 7.")
-    with contextlib.suppress(anthropic.BadRequestError):
-        chat("message-1", "Hello.")  # A late retry isn't a newer message.
-    has_credit = True
+    messages_max = 100
 
     assert chat("message-2", "Refund order 7.") == "500 cents refunded."
-    assert count_refunds() == 1
 
 
 @pytest.mark.parametrize("agent", ["plain", "langgraph"])
