@@ -39,8 +39,8 @@ jobs:
             echo "The package doesn't have the version $version. Set it in pyproject.toml."
             exit 1
           fi
-          if ! grep --line-regexp --extended-regexp "## ${version//./[.]} - [0-9]{4}-[0-9]{2}-[0-9]{2}" CHANGELOG.md; then
-            echo "CHANGELOG.md doesn't have the heading '## $version - YYYY-MM-DD'. Add the date of the release."
+          if ! grep --line-regexp --extended-regexp "## \[${version//./[.]}\] - [0-9]{4}-[0-9]{2}-[0-9]{2}" CHANGELOG.md; then
+            echo "CHANGELOG.md doesn't have the heading '## [$version] - YYYY-MM-DD'. Add the date of the release."
             exit 1
           fi
           # With --null-data, a match can span the lines of a paragraph.
