@@ -1,7 +1,7 @@
 """The expected result for each crash window and kind of provider.
 
 In each case, one process per entry of `crash_points` works on the same operation and is killed. Two more processes then
-recover. `test_matrix.py` runs the table, and `page.py` renders it for the documentation.
+recover. `test_matrix.py` runs the table.
 """
 
 from typing import Literal, NamedTuple
@@ -25,7 +25,6 @@ Point = Literal[
 class Window(NamedTuple):
     """A sequence of crashes. `failure` applies to the first process only."""
 
-    title: str
     crash_points: tuple[Point, ...]
     failure: ProviderFailure | None = None
 
@@ -50,17 +49,17 @@ class Case(NamedTuple):
 
 
 WINDOWS = {
-    "append": Window("after `append`", ("after append",)),
-    "intent": Window("after the intent", ("before delivery",)),
-    "provider": Window("after delivery", ("after delivery",)),
-    "outcome": Window("after the outcome", ("effect_accepted",)),
-    "lookup hit": Window("in `reconcile`, after a hit", ("after delivery", "after lookup")),
-    "lookup miss": Window("in `reconcile`, after a miss", ("before delivery", "after lookup")),
-    "again": Window("after a repeated request", ("after delivery", "after delivery")),
-    "uncertain": Window("after recording `uncertain`", ("before delivery", "effect_uncertain")),
-    "absence": Window("after the second intent", ("before delivery", "before delivery")),
-    "rejected": Window("after a rejected request", ("effect_failed",), failure="rejects"),
-    "broken": Window("after a lost response", ("effect_unresolved",), failure="disconnects"),
+    "append": Window(("after append",)),  # after `append`
+    "intent": Window(("before delivery",)),  # after the intent
+    "provider": Window(("after delivery",)),  # after delivery
+    "outcome": Window(("effect_accepted",)),  # after the outcome
+    "lookup hit": Window(("after delivery", "after lookup")),  # in `reconcile`, after a hit
+    "lookup miss": Window(("before delivery", "after lookup")),  # in `reconcile`, after a miss
+    "again": Window(("after delivery", "after delivery")),  # after a repeated request
+    "uncertain": Window(("before delivery", "effect_uncertain")),  # after recording `uncertain`
+    "absence": Window(("before delivery", "before delivery")),  # after the second intent
+    "rejected": Window(("effect_failed",), failure="rejects"),  # after a rejected request
+    "broken": Window(("effect_unresolved",), failure="disconnects"),  # after a lost response
 }
 
 RAN, REUSED, RECONCILED, UNCERTAIN = {"ran": 1}, {"reused": 1}, {"reconciled": 1}, {"uncertain": 1}
