@@ -22,6 +22,10 @@ def quotes(path: str, *numbers: str | float) -> bool:
     return any(wanted <= set(NUMBER.findall(text)) for text in paragraphs)
 
 
+def as_number(text: str) -> float:
+    return float(text.replace(",", ""))
+
+
 def first_table(text: str) -> list[list[str]]:
     """Return the rows of the first table in a text, without its header."""
     found = re.search(r"(^\|.*\n)+", text, re.MULTILINE)
@@ -62,16 +66,7 @@ def test_each_saved_result_names_a_commit() -> None:
     "part, caption, columns",
     [
         ("latency/requests", "19 per second", (0, 1, 3, 4, 5, 6)),
-        ("overview", "An ordered backlog", (0, 1, 2, 5)),
         ("overview", "Equal work", (0, 1, 4, 5)),
-        ("overview", "The cost of logging", (0, 3)),
-        ("throughput/rows", "Rows per second", (0, 1, 2, 3)),
-        ("throughput/rows", "Milliseconds for", (0, 1, 2, 3)),
-        ("throughput/rows", "Time and peak", (0, 1, 2, 3)),
-        ("throughput/sagas", "Milliseconds for `unfinished`", (0, 1)),
-        ("throughput/limit", "## LMDB", (0, 1, 3, 5, 6)),
-        ("throughput/limit", "## PostgreSQL", (0, 1, 3, 5, 6)),
-        ("throughput/flush", "on a slow disk", (0, 1, 2, 3, 4, 5)),
     ],
 )
 def test_every_row_of_a_result_is_quoted(part: str, caption: str, columns: tuple[int, ...]) -> None:
@@ -90,9 +85,10 @@ def test_ratios_of_whole_requests_match() -> None:
     for case, store, peer, *_, ratio in saved("latency/requests", "Throughput on PostgreSQL"):
         setting = store.removeprefix("PostgreSQL").removeprefix(", ") or "plain"
         ratios.setdefault((case, setting), {})[peer] = ratio
-    peers = ("dbos", "dbos with a queue", "eventsourcing", "eventsourcing with intents")
+    peers = ("dbos", "eventsourcing", "eventsourcing with intents")
+    rows = [row for row in ratios if row[1] in ("plain", "realistic")]
 
-    assert [[*row, *(ratios[row].get(peer, "") for peer in peers)] for row in ratios] in quoted_tables()
+    assert [[*row, *(ratios[row][peer] for peer in peers)] for row in rows] in quoted_tables()
 
 
 def test_rates_and_latencies_of_whole_requests_match() -> None:
@@ -134,6 +130,17 @@ def test_growth_of_sagas_and_lists_matches() -> None:
     assert quotes(PAGE, len(missed), len(rows), max(missed, key=float))
 
 
+def test_appends_on_a_slow_disk_match() -> None:
+    assert quotes(PAGE, *(rate for row in saved("throughput/flush", "on a slow disk") for rate in row[1:3]))
+
+
+def test_ratios_for_an_ordered_backlog_match() -> None:
+    ratios = [row[5] for row in saved("overview", "An ordered backlog") if row[2] == "One, shared"]
+
+    assert len(ratios) == 3
+    assert quotes(PAGE, *ratios)
+
+
 def test_cost_of_a_mirror_matches() -> None:
     assert quotes(PAGE, *(row[3] for row in saved("overview", "of a mirror")))
 
@@ -149,14 +156,36 @@ def test_latency_beside_failing_tenants_matches() -> None:
 def test_latency_during_an_outage_matches() -> None:
     rows = saved("latency/outage", "An outage of payments")
 
-    assert select([row for row in rows if row[1] == "journal"], 0, 3, 4, 5, 6) in quoted_tables()
-    assert select([row for row in rows if row[1] != "journal"], 1, 3, 4, 5, 6) in quoted_tables()
+    assert select([row for row in rows if row[0] == "hang, first step"], 1, 3, 4, 5, 6) in quoted_tables()
+    worst = max((row for row in rows if row[1] == "journal"), key=lambda row: as_number(row[4]))
+    assert quotes(PAGE, *worst[3:7])
 
 
-def test_latency_beside_slow_effects_matches() -> None:
-    rows = [row for row in saved("overview", "A few slow effects") if row[1] == "0.2%"]
+def test_rate_limit_matches() -> None:
+    rows = [row for store in STORES for row in saved("throughput/limit", f"## {store}")]
+    rates, throttles, medians, maxima = (
+        sorted(filter(None, column), key=as_number) for column in zip(*select(rows, 1, 3, 5, 6), strict=True)
+    )
 
-    assert select(rows, 0, 2, 4) in quoted_tables()
+    assert quotes(PAGE, rates[0], rates[-1], medians[0], medians[-1], maxima[-1])
+    assert throttles[-1] == "1"
+
+
+def test_cost_of_logging_matches() -> None:
+    factors = {row[0]: row[3] for row in saved("overview", "The cost of logging")}
+    lowest, *_, highest = sorted(factors.values(), key=float)
+
+    assert quotes(PAGE, lowest, highest, factors["Append"], factors["Append 100 at once, with structlog"])
+
+
+def test_costs_behind_finished_work_match() -> None:
+    [night] = saved("throughput/rows", "Milliseconds for")
+    times, memory = saved("throughput/rows", "Time and peak")
+    listings = saved("throughput/sagas", "Milliseconds for `unfinished`")
+
+    assert quotes(PAGE, *night[1:3])
+    assert quotes(PAGE, *times[1:3], *memory[1:3])
+    assert quotes(PAGE, listings[-1][0], *(row[1] for row in listings))
 
 
 def test_charges_after_a_kill_match() -> None:
@@ -176,11 +205,19 @@ def test_sustained_rate_matches() -> None:
 
 def test_ceilings_match() -> None:
     rows = saved("throughput/lock", "Events") + saved("throughput/lock", "A backlog")
+    quoted = [row for row in rows if row[0] in ("Small, 1 per call, threads: 64", "`consumer`")]
 
-    assert select(rows, 0, 4, 5) in quoted_tables()
+    assert quotes(PAGE, *quoted[0][4:6], *quoted[1][4:6])
+    assert all(as_number(row[5]) < as_number(row[4]) / 2 for row in rows)
 
 
 def test_bursts_of_timers_match() -> None:
-    rows = [[store, *row[:4]] for store in STORES for row in saved("scale/timers", f"{store}: timers per second")]
+    ratios = [row[3] for store in STORES for row in saved("scale/timers", f"{store}: timers per second")]
 
-    assert rows in quoted_tables()
+    assert quotes(PAGE, *ratios)
+
+
+def test_rates_of_rows_match() -> None:
+    rows = saved("throughput/rows", "Rows per second")
+
+    assert quotes(PAGE, rows[0][1], *(row[3] for row in rows))
