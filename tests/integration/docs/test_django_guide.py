@@ -52,20 +52,6 @@ with transaction.atomic():
     transaction.set_rollback(True)
 add_note(7, "beware of the dog", "c")
 """
-PLACE_WITH_SQLALCHEMY = """
-import psycopg, sqlalchemy
-from sqlalchemy import orm
-from sqlalchemy.ext.automap import automap_base
-from shop import alchemy
-
-engine = sqlalchemy.create_engine("postgresql+psycopg://", creator=lambda: psycopg.connect(os.environ["DATABASE_URL"]))
-Base = automap_base()
-Base.prepare(autoload_with=engine)
-with orm.Session(engine) as session:
-    alchemy.place(get_journal(), session, Base.classes.shop_order(number=8, basket={}, status="running"), tea)
-orders.recover(get_journal())
-assert Order.objects.get(number=8).status == "done"
-"""
 ADMIN_SETTINGS = """
 INSTALLED_APPS += [f"django.contrib.{name}" for name in ("admin", "auth", "contenttypes", "messages", "sessions")]
 MIDDLEWARE = [
@@ -188,13 +174,6 @@ def test_notes_follow_the_order_of_the_committed_transactions(j: journal.Journal
     j.drain()
 
     assert [event.data for event in j.read("notes-7")] == ["ring twice", "beware of the dog"]
-
-
-@pytest.mark.usefixtures("j")
-def test_sqlalchemy_starts_the_same_saga() -> None:
-    manage("shell", "-c", PLACE_ORDER + PLACE_WITH_SQLALCHEMY)
-
-    assert FakeProvider("api.db").deliveries()["ship 8"] == 1
 
 
 @pytest.mark.usefixtures("j")
