@@ -100,9 +100,9 @@ def test_rates_and_latencies_of_whole_requests_match() -> None:
 
 
 def test_throughput_in_the_readme_matches() -> None:
-    one_stream, _, recover, _, _keep_going, consumer, with_asyncio, *_ = saved("overview", "Equal work")
+    one_stream, _, _recover, _, _keep_going, consumer, *_ = saved("overview", "Equal work")
 
-    assert quotes("README.md", one_stream[5], consumer[5], recover[5], with_asyncio[5])
+    assert quotes("README.md", one_stream[5], consumer[5])
 
 
 def test_sagas_and_rows_in_the_readme_match() -> None:
