@@ -24,7 +24,7 @@ def store(j: Journal, commands: door.Commands, stream: str, event: SagaEvent, ac
     except (decisions.TooLate, IdentityConflictError, EffectPrunedError):
         is_new = _cancel_before_point_of_no_return(commands, stream, event, key, actor)
         if not is_new:
-            _check_is_repeat(stream, commands.load(stream).state, event)
+            _check_is_repeat(j, stream, commands.load(stream).state, event)
     if is_new:  # If a repeat woke the saga, an `on_change` that makes one would be called for ever.
         _wake(j, stream, event)
     return is_new
@@ -48,13 +48,16 @@ def _cancel_before_point_of_no_return(
     return False
 
 
-def _check_is_repeat(stream: str, state: Decisions[Any], event: SagaEvent) -> None:
+def _check_is_repeat(j: Journal, stream: str, state: Decisions[Any], event: SagaEvent) -> None:
     if event.step:
         is_repeat = state.answers.get(event.step) == event.value
     else:
         is_repeat = state.status == ABANDONED if event.kind == ABANDONED else state.is_cancelled
-    if not is_repeat:
-        raise Refused(f"{stream}: {decisions.explain_refusal(state, event)}") from None
+    if is_repeat:
+        return
+    if door.read_with(j, door.epoch_of, stream) > 1:  # The key of an earlier decision may have survived the reset.
+        raise Refused(f"{stream}: the saga was reset, and can't go on. End it with `journal sagas abandon`.") from None
+    raise Refused(f"{stream}: {decisions.explain_refusal(state, event)}") from None
 
 
 def _wake(j: Journal, stream: str, decision: SagaEvent) -> None:
