@@ -9,7 +9,7 @@ from journal import NotPerformed, Refused, RetryAfter, Saga, Step, Undo
 from journal.sagas.door import writes
 from journal.testing import explore
 from tests.contract.sagas.played import HOUR, MINUTE, PlayedShop
-from tests.contract.sagas.shop import Declined, Order, Shop
+from tests.contract.sagas.shop import OPERATOR, Declined, Order, Shop, approval
 from tests.support.threads import BackgroundCall
 
 only_sync = pytest.mark.parametrize("facade_name", ["sync"])
@@ -126,6 +126,31 @@ def test_cancellation_is_refused_after_a_timeout_even_if_the_retry_has_certainly
 
     with pytest.raises(Refused):
         orders.cancel("1")
+
+
+@pytest.mark.slow
+def test_cancellation_is_refused_after_a_timeout_even_if_an_operator_has_found_no_shipment(shop):
+    orders = start(shop)
+    fail_once(shop, orders, TimeoutError())
+    orders.j.admin.resolve(("order/1", "step", "ship"), NotPerformed("not at the carrier"), **OPERATOR)
+
+    with pytest.raises(Refused):
+        orders.cancel("1")
+
+
+@pytest.mark.slow
+def test_answer_that_is_refused_as_too_late_does_not_cancel_the_saga(shop):
+    orders = shop.release("charge", approval(timeout=MINUTE, optional=True), shop.step("ship", undo="impossible"))
+    orders.start("1", Order())
+    shop.before["ship"] = NotPerformed("refused")
+    shop.play(orders, MINUTE)
+    del shop.before["ship"]
+
+    with pytest.raises(Refused, match="was skipped"):
+        orders.answer("1", "approval")
+    shop.play(orders, MINUTE)
+
+    assert shop.done == SHIPPED
 
 
 def test_cancellation_is_refused_while_a_later_step_fails(shop):

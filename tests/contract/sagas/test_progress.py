@@ -1,11 +1,17 @@
-"""What `journal show` and the web interface list for items, conditions and named undos."""
+"""What `journal show` and the web interface list for a saga's steps and undos."""
 
 import pytest
 
 from journal import NotPerformed, Undo
+from journal._ops.retention import erasure
 from journal.sagas.progress import read_progress
-from tests.contract.sagas.shop import Basket, approval
+from tests.contract.sagas.shop import DAY, OPERATOR, Basket, Declined, approval
 from tests.support.async_adapter import blocking
+
+
+def progress_of(orders):
+    j = blocking(orders.j)
+    return j._read(lambda reader: read_progress(j, reader, "order/1"))
 
 
 @pytest.mark.parametrize("is_compacted", [False, True])
@@ -23,14 +29,52 @@ def test_progress_lists_each_item_and_each_planned_or_added_undo(shop, is_compac
     shop.before["refund b"] = NotPerformed("down")
     orders.cancel("1")
     orders.work()
-    j = blocking(orders.j)
 
-    progress = j._read(lambda reader: read_progress(j, reader, "order/1"))
-
-    assert [(step.name, step.state) for step in progress.steps] == [
+    assert [(step.name, step.state) for step in progress_of(orders).steps] == [
         ("hold[0]", "skipped"),
         ("hold[1]", "accepted"),
         ("approval", "unanswered"),
         ("undo hold[1] close", "accepted"),
         ("undo hold[1] refund", "failed"),
     ]
+
+
+@pytest.mark.slow
+def test_undone_saga_lists_only_the_undos_of_its_steps_that_have_happened(shop):
+    orders = shop.release("reserve", "charge", shop.step("ship", undo="impossible"))
+    shop.before["charge"] = Declined()
+    orders.begin()
+    for own_key in [("order/1", "undo"), ("order/1", "undo", "by hand")]:
+        orders.j.effect(own_key, run=str)
+
+    assert [(step.name, step.state, step.note) for step in progress_of(orders).steps] == [
+        ("reserve", "accepted", ""),
+        ("charge", "declined", ""),
+        ("ship", "not-started", ""),
+        ("undo reserve", "accepted", ""),
+    ]
+
+
+@pytest.mark.slow
+def test_abandoned_saga_lists_the_undo_of_a_pruned_step(shop):
+    orders = shop.with_approval()
+    orders.begin()
+    orders.abandon("1", **OPERATOR)
+    orders.work()
+    orders.work(after=2 * DAY)
+
+    orders.j.store.prune_effects(older_than=DAY)
+
+    charge, *_, undo = progress_of(orders).steps
+    assert (charge.state, undo.name, undo.note) == ("pruned", "undo charge", "won't run")
+
+
+@pytest.mark.slow
+def test_saga_has_no_progress_once_its_erasure_has_begun(shop, races):
+    orders, shown = shop.release("charge"), []
+    orders.begin()
+    races.before(erasure, "_drop_refused", lambda: shown.append(progress_of(orders)))
+
+    orders.j.admin.erase_stream("order/1", **OPERATOR)
+
+    assert shown == [None]

@@ -1,7 +1,11 @@
 """A new saga starts without reads, ends in its last step's commit, and isn't replayed. No check gets skipped."""
 
+import subprocess
+import sys
 from dataclasses import dataclass
 from typing import ClassVar
+
+import pytest
 
 import journal
 from journal import NotPerformed, Refused, Saga, Step, Uncertain, Undo
@@ -87,6 +91,26 @@ def test_worker_takes_over_after_run_has_failed(new_journal_location):
         wait_until(lambda: saga.get(j, "1").status == "done")
 
     assert len(charge.calls) == 2
+
+
+DYING_CALLER = """
+import os, sys, journal
+saga = journal.Saga("order", int, [journal.Step("charge", lambda _: os._exit(7), undo=None, idempotent="forever")])
+saga.run(journal.open(sys.argv[1], create=True, state=saga.reducer, grace=0), "1", 0)
+"""
+
+
+@pytest.mark.slow
+def test_worker_does_not_wait_for_a_caller_that_has_died(tmp_path, monkeypatch):
+    monkeypatch.setattr("journal.sagas.callers._CHECK_SECONDS", 0.01)
+    monkeypatch.setattr("journal.sagas.callers._PATIENCE_SECONDS", NEVER_SECONDS)
+    assert subprocess.run([sys.executable, "-c", DYING_CALLER, tmp_path / "journal"], check=False).returncode == 7
+
+    saga = Saga("order", int, [Step("charge", Stub("receipt"), undo=None, idempotent="forever")])
+    with journal.open(tmp_path / "journal", state=saga.reducer, grace=0) as j, saga.consumer(j):
+        wait_until(lambda: saga.get(j, "1").status == "done")
+
+        assert saga.get(j, "1").results == {"charge": "receipt"}
 
 
 def test_worker_resends_a_step_that_run_has_passed_in_doubt(shop):

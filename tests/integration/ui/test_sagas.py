@@ -213,6 +213,7 @@ def test_saga_in_the_outbox_can_be_found_and_answered(postgres_url, tmp_path):
         shop.saga.start(j, "1", BASKET, connection=connection)
 
     with shop.site() as site:
+        assert site.get("/stream?name=order/2").status_code == 404
         assert linked_streams(site.get("/sagas")) == linked_streams(site.get("/search?q=%231")) == ["order/1"]
         text = site.get("/stream?name=order/1").text
         assert ("The saga is enqueued" in text, '<option value="review">' in text) == (True, True)
