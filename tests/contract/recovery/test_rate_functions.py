@@ -1,14 +1,16 @@
-"""A function as `rate_limits`, which gives each tenant their own limit. These tests run in virtual time."""
+"""A function as `rate_limits`, which gives each tenant their own limit. Most tests run in virtual time."""
 
 import asyncio
 import gc
+import threading
 
 import pytest
 
-from journal import Intent, Retry
+from journal import Intent, NotPerformed, Retry
 from recovery.rates import Limit
 from tests.contract.recovery.texts import EACH_WALK, Texts, gaps, place, spaced
-from tests.contract.recovery.traffic import SLOW, Traffic, now
+from tests.contract.recovery.traffic import QUICK, SLOW, Reply, Traffic, now
+from tests.support.threads import TIMEOUT_SECONDS
 from tests.support.virtual_time import run_in_virtual_time
 
 
@@ -20,6 +22,17 @@ def with_rates(function):
 
 def times(traffic, step):
     return [call.at for call in traffic.calls[step]]
+
+
+def note_turns(traffic):
+    """Return a list of the times at which an event has passed the step "turn"."""
+    turns_at = []
+
+    async def note(_event):
+        turns_at.append(now())
+
+    traffic.code["turn"] = note
+    return turns_at
 
 
 @pytest.mark.slow
@@ -57,6 +70,99 @@ def test_new_rate_applies_after_a_minute(before, after, gap):
     traffic.run(75)
 
     assert gaps(times(traffic, "shop")[1:]) == pytest.approx([gap] * 2, rel=0.06, abs=0.03)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("before, after", [(1 / 61, 1 / 70), (1 / 61, 1)], ids=["lower", "higher"])
+def test_new_rate_spaces_a_queue_from_its_next_request_without_holding_workers(before, after):
+    traffic = with_rates(lambda _: before if now() < 1 else after)
+    turns_at = note_turns(traffic)
+    traffic.order("turn", "shop", count=4)
+
+    traffic.run(220)
+
+    assert gaps(times(traffic, "shop")) == spaced([1 / before, 1 / after, 1 / after])
+    assert turns_at[-3:] == pytest.approx(times(traffic, "shop")[1:], abs=0.1)
+
+
+@pytest.mark.slow
+def test_function_that_blocks_for_one_provider_does_not_stop_the_others(open_journal, monkeypatch):
+    monkeypatch.setattr("recovery.rates._ANSWER_SECONDS", 0)
+    is_blocked, may_answer, has_mailed, has_retried = (threading.Event() for _ in range(4))
+    attempts = []
+
+    def rate_of(name):
+        if name == "shop" and attempts:  # The retry comes from the provider's lane.
+            is_blocked.set()
+            may_answer.wait(2 * TIMEOUT_SECONDS)
+        return 1000
+
+    def call_shop():
+        attempts.append("shop")
+        if len(attempts) == 1:
+            raise NotPerformed("try again")
+        has_retried.set()
+
+    def intents(event):
+        run = call_shop if event.stream == "shop" else has_mailed.set
+        return [Intent(event.effect_key("call"), run, provider=event.stream)]
+
+    j = open_journal(rate_limits=rate_of)
+    j.append("shop", "placed", op_id="placed")
+    with j.consumer(
+        "calls", intents=intents, start="beginning", concurrency=2, retry=Retry(initial=0.01, maximum=0.01)
+    ):
+        try:
+            assert is_blocked.wait(TIMEOUT_SECONDS)
+            j.append("mail", "placed", op_id="placed")
+            assert has_mailed.wait(TIMEOUT_SECONDS)
+            assert attempts == ["shop"]
+        finally:
+            may_answer.set()
+        assert has_retried.wait(TIMEOUT_SECONDS)
+
+
+def test_effect_that_is_cancelled_while_the_function_runs_is_not_sent():
+    asked = []
+    texts = Texts(give_up_if=lambda: bool(asked))
+
+    async def main(j):
+        await place(j, 1)
+        await j.recover(0, intents=texts)
+
+    run_in_virtual_time(main, rate_limits=asked.append)
+
+    assert (asked, texts.sent_at) == (["sms"], [])
+
+
+def test_event_that_has_begun_finishes_after_the_timeout_if_it_need_not_wait():
+    texts = Texts()
+
+    async def intents(event):
+        yield Intent(event.effect_key("slow"), lambda: asyncio.sleep(5))
+        yield texts(event)[0]
+
+    async def main(j):
+        await place(j, 1)
+        return await j.recover(0, intents=intents, timeout=1)
+
+    assert run_in_virtual_time(main, rate_limits=lambda _: 1).ran == 2
+
+
+@pytest.mark.slow
+def test_retries_of_a_forgotten_provider_wait_in_their_lane(monkeypatch):
+    monkeypatch.setattr("recovery.rates._SWEEP_SIZE_MIN", 1)
+    traffic = with_rates(lambda _: 0.2)
+    traffic.replies["shop"] = lambda call: QUICK if call.is_retry else Reply(10 - now(), NotPerformed)
+    turns_at = note_turns(traffic)
+    traffic.order("turn", "shop", count=2)
+    traffic.order("mail", "sms", at=25)  # New names make the journal forget the idle ones.
+
+    traffic.run(40, retry=Retry(initial=20, jitter=False))
+
+    retried_at = [call.at for call in traffic.retries("shop")]
+    assert gaps(retried_at) == spaced([5])
+    assert [at for at in turns_at if at > 25] == pytest.approx(retried_at, abs=0.1)
 
 
 @EACH_WALK
@@ -153,3 +259,27 @@ def test_idle_names_are_forgotten_but_not_one_that_has_to_wait(monkeypatch):
 
     assert kept <= 4
     assert gaps(rare.sent_at) == spaced([150])
+
+
+def test_retry_after_a_slow_lookup_counts_although_its_provider_was_idle(monkeypatch):
+    monkeypatch.setattr("recovery.rates._SWEEP_SIZE_MIN", 1)
+    sent_at = []
+
+    async def send():
+        sent_at.append(now())
+        if len(sent_at) == 1:
+            raise TimeoutError
+
+    async def main(j):
+        async def find():
+            await asyncio.sleep(20)
+            await j.recover(0, intents=lambda event: [Intent(event.effect_key("x"), list, provider=event.stream)])
+            raise NotPerformed("no such text")
+
+        await place(j, 2)
+        for _ in range(2):
+            await j.recover("texts", intents=Texts(run=send, reconcile=find, grace=0, reconcile_timeout=60))
+
+    run_in_virtual_time(main, rate_limits=lambda _: 0.2)
+
+    assert gaps(sent_at)[-1] >= 5
