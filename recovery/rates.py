@@ -91,7 +91,7 @@ class RateLimits:
         self._lock = lock
         self._ask = None if isinstance(rates, Mapping) else rates
         fixed = rates if isinstance(rates, Mapping) else {}
-        self._limits = {name: Limit(lock, 1 / rate) for name, rate in fixed.items()}
+        self._limits: dict[str | None, Limit] = {name: Limit(lock, 1 / rate) for name, rate in fixed.items()}
         self._sweep_size = _SWEEP_SIZE_MIN
 
     def may_limit(self, provider: str, now: float) -> bool:
@@ -101,10 +101,8 @@ class RateLimits:
 
     def must_ask(self, provider: str | None, now: float) -> bool:
         """Return whether the function has yet to answer for a provider, or its answer has expired."""
-        if provider is None or self._ask is None:
-            return False
         limit = self._limits.get(provider)
-        return limit is None or now >= limit.expires_at
+        return self._ask is not None if limit is None else now >= limit.expires_at
 
     def find(self, provider: str | None, now: float) -> Limit | None:
         """Act like `stored`, but first ask the function if that is due, and raise what it raises."""
@@ -127,16 +125,16 @@ class RateLimits:
 
     def count_calls(self, provider: str | None, change: int, now: float) -> None:
         """Keep a provider while a call runs, because a retry has to be counted even after a slow lookup."""
-        if provider is not None and self._ask is not None:
+        if self._ask is not None:
             with self._lock:
                 self._entry(provider, now).calls += change
 
     def give_back(self, provider: str | None) -> None:
-        """Return an unused permit, unless its provider has been forgotten since."""
-        if provider is not None and (limit := self._limits.get(provider)):
+        """Return an unused permit, unless its provider has no limit or has been forgotten since."""
+        if limit := self._limits.get(provider):
             limit.give_back()
 
-    def _entry(self, provider: str, now: float) -> Limit:
+    def _entry(self, provider: str | None, now: float) -> Limit:
         with self._lock:
             if (limit := self._limits.get(provider)) is None:
                 if len(self._limits) >= self._sweep_size:
