@@ -84,7 +84,12 @@ def test_each_kind_of_stop_holds_up_only_its_stream(payroll: Payroll, reason: st
     assert payroll.paid == ["bob 1", "bob 2"]
 
 
-def test_event_that_cannot_be_decoded_holds_up_only_its_stream(open_journal: Callable[..., Journal]) -> None:
+@pytest.mark.parametrize(
+    "ordered_by, paid", [("stream", ["bob 1"]), pytest.param(None, ["ann 2", "bob 1"], marks=pytest.mark.slow)]
+)
+def test_event_that_cannot_be_decoded_holds_up_only_its_stream(
+    open_journal: Callable[..., Journal], ordered_by: str | None, paid: list[str]
+) -> None:
     with open_journal() as old:
         old.append("ann", {"euros": 1}, op_id="ann 1")
         old.append("ann", {"cents": 1}, op_id="ann 2")
@@ -93,11 +98,12 @@ def test_event_that_cannot_be_decoded_holds_up_only_its_stream(open_journal: Cal
     payroll = Payroll(open_journal(events=Wage, logger=log), log)
 
     for starts in (1, 2):
-        with payroll.consumer():
+        with payroll.consumer(ordered_by=ordered_by):
             assert "InvalidOperationError" in payroll.wait_for_failure("ann 1", starts)["error"]
             payroll.j.wait_for_cursor("wages", last.position, only=True)
+            wait_until(lambda: len(payroll.paid) == len(paid))
 
-    assert payroll.asked == payroll.paid == ["bob 1"]
+    assert sorted(payroll.asked) == sorted(payroll.paid) == paid
 
 
 def test_outage_of_the_journal_during_an_event_does_not_count_as_its_failure(

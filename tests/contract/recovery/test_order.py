@@ -1,5 +1,6 @@
 """With `concurrency`, the events of a stream stay in order, and reading stays close to the running events."""
 
+import asyncio
 import contextlib
 import time
 from collections.abc import Callable, Iterator
@@ -8,9 +9,10 @@ from typing import Any
 
 import pytest
 
-from journal import Committed, Intent, Journal, NotPerformed, Settled
+from journal import AsyncJournal, Committed, Intent, Journal, NotPerformed, Settled
 from tests.support.stubs import Boom, LogLine, RecordingLogger, raising
 from tests.support.threads import wait_until
+from tests.support.virtual_time import run_in_virtual_time
 
 
 class Bank:
@@ -241,3 +243,34 @@ def test_few_large_events_of_one_stream_are_read_ahead(bank: Bank) -> None:
 
     assert bank.recover(ordered_by=customer, concurrency=4).ran == 30
     assert max(ahead) <= 12
+
+
+def test_large_waiting_event_does_not_block_the_rest_of_its_page(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("recovery.scheduling.window._KEPT_BYTES_PER_WORKER", 0)
+    bank.append("ann charge", "ann refund", "bob charge")
+    bank.hold("ann charge", until="bob charge")
+
+    bank.recover()
+
+    assert bank.sent == ["bob charge", "ann charge", "ann refund"]
+
+
+def test_backlog_is_not_read_ahead_after_the_timeout() -> None:
+    asked = []
+
+    def customer(event: Committed) -> str:
+        asked.append(event.position)
+        return event.stream
+
+    async def intents(event: Committed) -> list[Intent]:
+        if event.stream == "ann":
+            return [Intent(event.op_id, partial(asyncio.sleep, 10))]
+        await asyncio.sleep(2)  # The timeout passes while Ann's first effect is running.
+        return []
+
+    async def main(j: AsyncJournal) -> Settled:
+        for number, stream in enumerate(["ann", "bob", "ann", "ann", "ann"]):
+            await j.append(stream, "charged", op_id=str(number))
+        return await j.recover(0, intents=intents, ordered_by=customer, concurrency=2, timeout=1)
+
+    assert (run_in_virtual_time(main).ran, asked) == (1, [1, 2, 3])  # The call stops at the third event.

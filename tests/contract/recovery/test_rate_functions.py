@@ -261,6 +261,7 @@ def test_idle_names_are_forgotten_but_not_one_that_has_to_wait(monkeypatch):
     assert gaps(rare.sent_at) == spaced([150])
 
 
+@pytest.mark.slow
 def test_retry_after_a_slow_lookup_counts_although_its_provider_was_idle(monkeypatch):
     monkeypatch.setattr("recovery.rates._SWEEP_SIZE_MIN", 1)
     sent_at = []

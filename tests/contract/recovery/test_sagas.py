@@ -509,16 +509,41 @@ def test_key_that_changes_during_a_compensation_sends_nothing(agency: Agency, re
     assert agency.requests == COMPENSATED[:-1]
 
 
-def test_handled_failure_of_another_event_does_not_hide_a_changed_key(agency: Agency) -> None:
+@pytest.mark.slow
+def test_compensation_is_retried_after_the_handled_failure_of_another_event(agency: Agency) -> None:
     agency.charge_options = {"key": key("charge")}
     agency.recover()
     agency.order("trip-2")
-    agency.errors["flight"].append(TimeoutError())
+    agency.fail_once("cancel-flight")
     agency.recover()
-    agency.intents = lambda event: [agency.step(event, "flight", key="new"), agency.charge(event)]
 
-    assert agency.stop_reason() == "orphaned"
-    assert agency.requests == [*COMPENSATED, "flight"]
+    assert agency.stop_reason() is None
+    assert agency.requests == [*COMPENSATED, "flight", "hotel", "cancel-hotel", "cancel-flight", "cancel-flight"]
+
+
+@pytest.mark.parametrize(
+    "is_named, between", [(True, []), (False, ["hotel"])], ids=["named cursor", "unfinished effect in between"]
+)
+def test_handled_failure_of_another_event_does_not_hide_a_changed_key(
+    agency: Agency, is_named: bool, between: list[str]
+) -> None:
+    agency.charge_options = {"key": key("charge")}
+    settled = agency.recover("trips" if is_named else 0)
+    cursor = "trips" if is_named else settled
+    for action in between:
+        agency.fail_once(action)
+        agency.j.recover(0, intents=lambda event, action=action: [agency.step(event, action, key=action)])
+    agency.order("trip-2")
+    agency.errors["flight"].append(TimeoutError())
+    agency.recover(cursor)
+    agency.intents = lambda event: [
+        agency.step(event, "flight", key="new"),
+        *(agency.step(event, action, key=action) for action in between),
+        agency.charge(event),
+    ]
+
+    assert agency.stop_reason(cursor) == "orphaned"
+    assert agency.requests == [*COMPENSATED, *between, "flight"]
 
 
 def test_prepended_intent_that_fails_does_not_lose_the_compensations(agency: Agency) -> None:

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from journal import Committed, Execute, Intent, Journal, NotPerformed, Retry, RetryAfter, Settled
+from journal import Committed, Execute, Intent, Journal, NotPerformed, Retry, RetryAfter, Settled, Stop
 from tests.support.operators import BY
 from tests.support.stubs import START_TIME, RecordingLogger, Stub, raising
 from tests.support.threads import wait_until
@@ -82,6 +82,12 @@ def cloud(open_journal: Callable[..., Journal]) -> Cloud:
 
 def reason_of(settled: Settled) -> str | None:
     return settled.stopped.reason if settled.stopped else None
+
+
+def test_waiting_stop_without_a_time_can_be_printed() -> None:
+    stop = Stop(1, "ann", "signed-up", None, "waiting", RuntimeError("a test double"))
+
+    assert str(stop).endswith("(waiting): RuntimeError: a test double")
 
 
 @pytest.mark.parametrize("cursor", ["tenants", 0])

@@ -16,7 +16,7 @@ import journal
 from journal import Intent
 from journal.errors import EffectInFlightError
 from tests.support.platforms import needs_fork
-from tests.support.stubs import RecordingLogger, Stub, unused
+from tests.support.stubs import Boom, RecordingLogger, Stub, unused
 from tests.support.threads import TIMEOUT_SECONDS, BackgroundCall, BlockingStub, wait_until
 
 EVENTS = 16
@@ -91,7 +91,7 @@ def test_slow_logger_does_not_make_a_batch_wait_for_all_of_its_lines():
     assert (len(logged), logged_before_run) == (EVENTS, [True] * EVENTS)
 
 
-@pytest.mark.parametrize("form", ["list", "generator"])
+@pytest.mark.parametrize("form", ["list", "generator", pytest.param("handler", marks=pytest.mark.slow)])
 def test_functions_of_one_event_can_share_a_connection_to_sqlite(form):
     barrier = threading.Barrier(EVENTS)  # Each event needs a thread of its own to pass this.
 
@@ -112,8 +112,14 @@ def test_functions_of_one_event_can_share_a_connection_to_sqlite(form):
             for number in range(3):
                 yield Intent(event.effect_key(f"query-{number}"), lambda: query(connection))
 
+    def with_handler(event):
+        with closing(sqlite3.connect(":memory:")) as connection:  # The generator is closed after the handler's effects.
+            undos = [Intent(event.effect_key(f"undo-{number}"), lambda: query(connection)) for number in range(3)]
+            declined = Stub(Boom())
+            yield Intent(event.effect_key("pay"), declined, permanent=Boom, on_permanent_failure=lambda _: undos)
+
     with opened() as j:
-        settled = recover(j, as_list if form == "list" else as_generator)
+        settled = recover(j, {"list": as_list, "generator": as_generator, "handler": with_handler}[form])
 
     assert (settled.stopped, settled.ran) == (None, 3 * EVENTS)
 

@@ -102,6 +102,20 @@ def test_polls_are_spaced_by_their_providers_rate_limit(shop):
     assert times[-1] - began_at >= 3 / 50
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("provider, names", [("bank", ["bank"]), (None, [])])
+def test_polls_ask_the_rate_function_once_and_only_about_a_named_provider(shop, provider, names):
+    asked, polls = [], []
+    shop.options["rate_limits"] = asked.append
+    orders = shop.release(approval(poll=shop.timed(polls), provider=provider))
+    for number in "12":
+        orders.start(number, Order())
+        orders.recover()
+
+    assert len(polls) >= 2
+    assert asked == names
+
+
 def test_poll_does_not_start_if_its_rate_function_raises(shop):
     shop.options["rate_limits"], polls = lambda name: {}[name], []
     orders = shop.release(approval(poll=shop.timed(polls), provider="bank"))
