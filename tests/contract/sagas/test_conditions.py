@@ -104,10 +104,11 @@ def test_release_needs_no_condition_that_was_answered_and_adds_none(shop):
     assert (orders.work(), shop.done) == ([], ["ship"])
 
 
-def test_impossible_step_that_is_left_out_is_no_point_of_no_return(shop):
+@pytest.mark.parametrize("waits", [[], [approval(timeout=None, poll=lambda _: True)]], ids=["at once", "after a wait"])
+def test_impossible_step_that_is_left_out_is_no_point_of_no_return(shop, waits):
     shop.before["mail"] = Declined()
 
-    shop.release("charge", shop.step("ship", undo="impossible", only_if=never), "mail").begin()
+    shop.release("charge", shop.step("ship", undo="impossible", only_if=never), *waits, "mail").begin()
 
     assert shop.done == ["charge", "uncharge"]
 
@@ -145,3 +146,12 @@ def test_wait_that_was_left_out_refuses_an_answer(shop):
 
     with pytest.raises(Refused, match="was skipped"):
         orders.answer("1", "approval")
+
+
+@pytest.mark.slow
+def test_step_that_was_left_out_is_no_skipped_wait_after_a_release_has_made_it_a_wait(shop):
+    shop.before["ship"] = NotPerformed("down")
+    shop.release(shop.step("approval", only_if=never), "ship").begin()
+
+    with pytest.raises(Refused, match="doesn't wait for 'approval'"):
+        shop.release(approval(), "ship").answer("1", "approval")

@@ -57,8 +57,10 @@ def test_delays_are_an_hour_an_hour_a_day_and_then_three_days(shop, attempts):
     assert attempts == [hours * HOUR for hours in (0, 1, 2, 26, 98, 170)]
 
 
-def test_step_after_an_impossible_one_has_the_same_delays(shop, attempts):
-    orders = shop.release(shop.step("charge", undo="impossible"), shop.step("refund", undo=None))
+@pytest.mark.parametrize("on_uncertain", ["stop", "continue"])
+def test_step_after_an_impossible_one_has_the_same_delays(shop, attempts, on_uncertain):
+    refund = shop.step("refund", undo=None, on_uncertain=on_uncertain)
+    orders = shop.release(shop.step("charge", undo="impossible"), refund)
     orders.start("1", Order())
 
     shop.play(orders, 2 * DAY)

@@ -2,7 +2,7 @@
 
 import pickle
 from dataclasses import dataclass, replace
-from typing import TypedDict
+from typing import Any, TypedDict
 
 import msgspec
 import pydantic
@@ -40,6 +40,13 @@ def test_items_run_in_order_and_are_undone_in_reverse(shop, cls):
     assert shop.done == ["hold a", "hold b", "unhold b", "unhold a"]
     assert (state.status, state.step, state.item, state.reason) == ("undone", "hold", "c", "Declined: sold out")
     assert state.results == {"hold": ["hold a-1", "hold b-1", None, None]}
+
+
+@pytest.mark.parametrize("input_type", [dict[str, list[str]], Typed | None, object, Any])
+def test_type_that_declares_no_fields_can_have_items(shop, input_type):
+    shop.release(shop.step("hold", each="lines"), input_type=input_type).run("1", {"lines": ["a"]})
+
+    assert shop.done == ["hold a"]
 
 
 def test_step_with_the_same_items_sees_its_own_result_and_any_other_a_list(shop):

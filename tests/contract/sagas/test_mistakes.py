@@ -66,6 +66,7 @@ def test_mistake_in_a_notification_names_it(notice):
     [
         ({"name": "shop/order"}, ValueError, "can't contain a slash"),
         ({"steps": []}, TypeError, "at least one Step"),
+        ({"steps": iter([step()])}, TypeError, "needs a list"),
         ({"steps": [act]}, TypeError, "must be Step or Wait"),
         ({"on_done": act}, TypeError, "must be Step objects"),
         ({"on_done": False}, TypeError, "must be Step objects"),

@@ -167,6 +167,36 @@ def test_async_poll_is_cancelled_at_its_timeout(shop):
     assert ended == [True]
 
 
+@pytest.mark.parametrize("facade_name", ["async"])
+@pytest.mark.slow
+def test_async_poll_that_raises_timeout_error_keeps_its_message(shop):
+    async def poll(_):
+        raise TimeoutError("can't connect to the bank")
+
+    orders = shop.release(approval(poll=poll))
+    orders.start("1", Order())
+    shop.play(orders)
+
+    assert "can't connect to the bank" in orders.get("1").error
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("facade_name", ["sync"])
+def test_poll_without_a_slot_fails_once_its_provider_has_not_answered_for_the_timeout(shop):
+    shop.options["inline_reconcile"] = True  # The first poll keeps the only slot beyond its timeout.
+    poll = HangingPoll()
+    orders = shop.release(approval(poll=poll, poll_timeout=0.01))
+    orders.start("1", Order())
+
+    with orders.consumer(concurrency=4), poll:
+        wait_until(lambda: poll.calls)
+        orders.start("2", Order())
+        wait_until(lambda: orders.get("2").error)
+
+        assert "no poll at its provider is answered" in orders.get("2").error
+        assert poll.calls == ["1"]
+
+
 @pytest.mark.slow
 def test_hundred_hanging_polls_take_a_quarter_of_the_workers(shop):
     poll = HangingPoll()

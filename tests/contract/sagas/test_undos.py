@@ -70,11 +70,11 @@ def test_ended_saga_runs_nothing_when_its_cursor_is_rewound(shop, names):
     assert (orders.work(), shop.done) == ([], ["refund", "unhold"])
 
 
-@pytest.mark.parametrize("name", ["", "refund"])
-def test_renamed_undo_stops_the_saga_until_it_is_put_back(shop, name):
+@pytest.mark.parametrize("name, new_names", [("", ["repay"]), ("refund", ["repay"]), ("refund", [])])
+def test_renamed_or_removed_undo_stops_the_saga_until_it_is_put_back(shop, name, new_names):
     cancel_after(shop, charge(shop, name))
 
-    (left,) = shop.release(charge(shop, "repay"), approval()).work()
+    (left,) = shop.release(charge(shop, *new_names), approval()).work()
 
     assert (f"the entry {name!r} in its dict of undos" in left.error, shop.done) == (True, [])
     assert shop.release(charge(shop, name), approval()).work(after=DAY) == []
