@@ -33,7 +33,7 @@ def wait_for_caller(j: Journal, first: Committed, *, may_wait: bool) -> Known | 
     while True:
         door.wait_for_event(j, first.stream, seen, check_at - time.monotonic() if may_wait else 0)
         loaded, unfinished = door.view_event(j, first)
-        if loaded.state.status == "done" and not loaded.state.skipped and not unfinished:
+        if loaded.state.status == "done" and not unfinished:
             return None
         now = time.monotonic()
         is_over = loaded.state.status != "running" or not may_wait or now >= gives_up_at
