@@ -68,7 +68,7 @@ class RowComparison(msgspec.Struct, frozen=True):
 
     changes: list[Change]
     versions: dict[str, str]
-    index_rows: list[tuple[bytes, bytes]] = []
+    index_rows: spellings.IndexRows = []
 
 
 def check_rows(
@@ -209,7 +209,7 @@ def store(ctx: Context, hooks: Hooks, given: GivenRows) -> Steps[dict[str, str]]
     metadata = encode_metadata(None if given.as_of is None else {dates.AS_OF: str(given.as_of)}, ctx.tracing)
     while True:
         for rows in pages(comparison.index_rows, _COMMIT_ROWS_MAX):
-            yield storage.Write(rows=rows)
+            yield storage.Decision(partial(spellings.add_to_index, rows))
         try:
             for batch in _batches(comparison.changes):
                 operations = [NewOperation(each.row_id, each.version, "", each.draft, metadata) for each in batch]

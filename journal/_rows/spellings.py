@@ -47,6 +47,8 @@ _FOLDS: Final[dict[str, Callable[[str], str]]] = {
 
 _Groups = dict[str, list[str]]
 """The IDs of each form."""
+IndexRows = list[tuple[bytes, list[str]]]
+"""Keys of the index, and the IDs or the names of folds to add to each."""
 
 
 class Spellings(NamedTuple):
@@ -54,11 +56,11 @@ class Spellings(NamedTuple):
 
     Attributes:
         respelled: Each new ID that seems to replace a stored one, with that ID.
-        index_rows: What to store before the new IDs, in this order.
+        index_rows: What to pass to `add_to_index` before storing the new IDs, in this order.
     """
 
     respelled: list[tuple[str, str]]
-    index_rows: list[tuple[bytes, bytes]]
+    index_rows: IndexRows
 
 
 def compare(reader: storage.Reader, new: Collection[str], given: Mapping[str, object]) -> Spellings:
@@ -79,12 +81,24 @@ def compare(reader: storage.Reader, new: Collection[str], given: Mapping[str, ob
         if old not in given and _form(each, told_apart) == _form(old, told_apart)
     ]
     groups = stored | {form: sorted({*stored.get(form, ()), *ids}) for form, ids in added.items()}
-    rows = [(_key(form), encode(ids)) for form, ids in groups.items() if ids != [form]]
+    rows = [(_key(form), ids) for form, ids in groups.items() if ids != [form]]
     # Only two rows in one file show that a list's IDs differ in some way. Neither an override nor the removal of a
     # mangled ID may end a check for good.
     together = ([each for each in ids if given.get(each) is not None] for ids in groups.values() if len(ids) > 1)
     told_apart = _told_apart(told_apart, together)
-    return Spellings(respelled, rows if told_apart == saved else [*rows, (TOLD_APART, encode(told_apart))])
+    return Spellings(respelled, rows if told_apart == saved else [*rows, (TOLD_APART, told_apart)])
+
+
+def add_to_index(additions: IndexRows, reader: storage.Reader, _: object) -> storage.Write:
+    """Return the write that extends some rows of the index."""
+    # Avoid a lost update. An overlapping call may have added an ID since `compare`, and may not even have stored its
+    # stream yet. If we replaced the row, a later respelling of that ID would be sent again.
+    current = get_all(reader, (key for key, _ in additions))
+    return storage.Write(rows=[(key, encode(sorted({*_names_in(current[key]), *names}))) for key, names in additions])
+
+
+def _names_in(row: storage.StoredRow | None) -> list[str]:
+    return storage.decode_row(row, list[str]) if row else []
 
 
 def _form(text: str, told_apart: Container[str] = ()) -> str:
@@ -108,7 +122,7 @@ def _key(form: str) -> bytes:
 def _read_groups(reader: storage.Reader, added: _Groups) -> _Groups:
     """Return the stored IDs that have the form of a new one."""
     indexed = zip(added, get_all(reader, map(_key, added)).values(), strict=True)
-    candidates = {form: {form, *(storage.decode_row(row, list[str]) if row else ())} for form, row in indexed}
+    candidates = {form: {form, *_names_in(row)} for form, row in indexed}
     # The index is written first, so a call that has failed can have left IDs in it that were never stored.
     keys = {
         each: STREAMS + each.encode()

@@ -3,6 +3,7 @@
 import pytest
 
 from journal import Journal
+from journal._rows import changes
 from tests.contract.rows.scripts import BY, file_of, payout, states
 from tests.support.threads import BackgroundCall, BlockingStub, wait_until
 
@@ -150,6 +151,22 @@ def test_older_file_is_refused_if_a_newer_one_has_overtaken_it(sync, overtake):
         overtake({"a": 2}, {"a": 3}, as_of=sync.now - 20, other_as_of=sync.now - 10)
 
     assert (sync.left({"a": 3}), sync.pushed) == ({}, [("a", 1), ("a", 3)])
+
+
+@pytest.mark.parametrize("step", ["encode_metadata", "commit_operations"], ids=["before the index", "before the rows"])
+def test_overlapping_runs_both_protect_their_ids_from_a_respelling(sync, races, step):
+    sync.run({"x": 1, "X": 1})  # This list tells IDs apart by their case.
+    races.before(changes, step, lambda: run_beside(sync, {"A01": 1}))
+    run_beside(sync, {"a01": 1})
+
+    assert "'A1' like 'A01', 'a1' like 'a01'" in sync.refusal({"A1": 1, "a1": 1})
+
+
+def test_overlapping_runs_both_show_how_the_ids_of_a_list_differ(sync, overtake):
+    sync.run({"a1": 1})
+    overtake({"x": 1, "X": 1}, {"07": 1, "7": 1})
+
+    assert sync.left({"A1": 1, "a01": 1}) == {}
 
 
 @pytest.mark.parametrize("next_file, state", [({}, "missing"), ({"a": None}, "uncertain")])
