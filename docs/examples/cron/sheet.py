@@ -2,7 +2,6 @@
 
 import contextlib
 import csv
-import io
 import re
 import sys
 from collections.abc import Generator, Iterator, Sequence
@@ -22,10 +21,10 @@ def read_sheet(
     If the file is damaged, exit with a message that names the line.
     """
     try:
-        text = path.read_bytes().decode("utf-8-sig")
+        with path.open(encoding="utf-8-sig", newline="") as file:
+            lines = file.readlines()
     except UnicodeDecodeError:
         sys.exit(f'{path}: this isn\'t UTF-8. Save the file as "CSV UTF-8".')
-    lines = io.StringIO(text, newline="").readlines()
     delimiter, header = find_header(path, lines, columns)
     rows = split_rows(path, lines, delimiter)
     for place, cells in rows:  # Sorting a sheet can put data above the header.
@@ -81,10 +80,10 @@ def find_header(
 
 
 def split_rows(
-    path: Path, lines: list[str], delimiter: str
+    path: Path, lines: list[str], sep: str
 ) -> Iterator[tuple[str, list[str]]]:
     """Yield the place and the cells of each filled row."""
-    rows = reader(lines, delimiter=delimiter, strict=True)
+    rows = reader(lines, delimiter=sep, strict=True)
     while (start := rows.line_num) < len(lines):
         place = f"{path}, line {start + 1}"
         unclosed = f"{place}: a quote isn't closed. Close it, or delete it."
@@ -93,10 +92,11 @@ def split_rows(
         except csv.Error:
             sys.exit(unclosed)
         # A second stray quote closes the first, and hides the rows in between.
-        # Unlike a line of a postal address, each of them has the row's "@".
-        own, has_email = lines[start : rows.line_num], "@" in str(cells)
-        alike = [line for line in own if ("@" in line) == has_email]
-        if sum(line.count(delimiter) >= len(cells) - 1 for line in alike) > 1:
+        own, gap = lines[start : rows.line_num], f"{sep} "
+        if "@" in str(cells):
+            # A postal address has no "@", and has a space after each comma.
+            own = [x for x in own if "@" in x or (sep in x and gap not in x)]
+        if sum(line.count(sep) >= len(cells) - 1 for line in own) > 1:
             sys.exit(unclosed)
         if any(cells):
             yield place, cells

@@ -93,6 +93,8 @@ DAMAGED = {
     "row above the header": (FIRST + HEADER + SECOND, "list.csv, line 1: this looks like a row"),
     "unclosed quote": (f'{HEADER}{FIRST}c,DE03,1,"cat@example.com\n{SECOND}', UNCLOSED),
     "two stray quotes": (f'{HEADER}{FIRST}c,DE03,1,"cat@example.com\nd,DE04,1,dan@example.com"\n', UNCLOSED),
+    "two stray quotes, one address": (f'{HEADER}{FIRST}c,DE03,1,"cat@example.com\nd,DE04,1,none"\n', UNCLOSED),
+    "two stray quotes, and spaces": (f'{HEADER}{FIRST}"c, DE03, 1, cat@example.com\nd", DE04, 1, dan@\n', UNCLOSED),
     "tab after an address": (f"{CLEAN}c,DE03,1,cat@example.com\tCat\n", r"list.csv, line 4: 'cat@example.com\tCat'"),
     "thousands": (f"Title\n{CLEAN}c,DE03,1,200,cat@example.com\n", "list.csv, line 5: expected 4 cells"),
 }
@@ -137,6 +139,12 @@ def test_malformed_address_is_a_rejection_of_only_its_row(
 
     [line] = capsys.readouterr().out.splitlines()
     assert line.startswith("rejected:")
+    assert mail.addresses() == ADDRESSES
+
+
+@pytest.mark.parametrize("script", ["news"])
+def test_address_with_two_lines_in_the_only_column_is_a_rejection_too(run: Script, mail: MailServer) -> None:
+    assert run("\n".join(["email", '"cat@example.com\nCat"', *ADDRESSES])) == 1
     assert mail.addresses() == ADDRESSES
 
 
