@@ -117,8 +117,9 @@ def compare(schema: Schema, given: GivenRows, reader: storage.Reader) -> RowComp
     if not given.allow_lookalikes:
         _refuse("looks like a respelling of a stored one", respelled)
         if not given.remove_missing:  # In a complete export, it's normal that one row takes the place of another.
-            positions = {row_id: row.position for row_id, row in stored.items() if row_id not in new}
-            replaced = find_replaced(reader, given.rows, new, positions, len(versions) - len(changes))
+            present = {row_id: data for row_id, data in given.rows.items() if data is not None}
+            positions = {row_id: stored[row_id].position for row_id in present if row_id not in new}
+            replaced = find_replaced(reader, present, new, positions, len(versions) - len(changes))
             _refuse("has the place and the data of a row that has left the file", replaced)
     return RowComparison(changes, versions, index_rows)
 
@@ -193,7 +194,7 @@ def _refuse(problem: str, pairs: list[tuple[str, str]]) -> None:
     others = f", and {len(pairs) - _LISTED_PAIRS_MAX:,} more" if len(pairs) > _LISTED_PAIRS_MAX else ""
     raise ValueError(
         f"a new ID {problem}, so nothing was done: {listed}{others}. Restore the old ID, or the row will be sent "
-        "again. If each pair really is two rows, give both in one call, or run it once with allow_lookalikes."
+        "again. If each pair really is two rows, give both with their data, or run the call once with allow_lookalikes."
     )
 
 

@@ -64,7 +64,7 @@ class Spellings(NamedTuple):
 
 
 def compare(reader: storage.Reader, new: Collection[str], given: Mapping[str, object]) -> Spellings:
-    """Compare a call's new IDs with the stored ones. An ID that is given too hasn't been replaced."""
+    """Compare a call's new IDs with the stored ones."""
     added = _by_form(new)
     saved = storage.read_value(reader, TOLD_APART, list[str])
     if saved is None:  # The list is new, or has no index yet.
@@ -78,7 +78,7 @@ def compare(reader: storage.Reader, new: Collection[str], given: Mapping[str, ob
         for form in filter(stored.__contains__, added)
         for each in added[form]
         for old in stored[form]
-        if old not in given and _form(each, told_apart) == _form(old, told_apart)
+        if _takes_place_of(each, old, given) and _form(each, told_apart) == _form(old, told_apart)
     ]
     groups = stored | {form: sorted({*stored.get(form, ()), *ids}) for form, ids in added.items()}
     rows = [(_key(form), ids) for form, ids in groups.items() if ids != [form]]
@@ -99,6 +99,11 @@ def add_to_index(additions: IndexRows, reader: storage.Reader, _: object) -> sto
 
 def _names_in(row: storage.StoredRow | None) -> list[str]:
     return storage.decode_row(row, list[str]) if row else []
+
+
+def _takes_place_of(new: str, old: str, given: Mapping[str, object]) -> bool:
+    """Return whether a call lacks the old ID, or removes it while it gives the new one data."""
+    return old not in given if given[new] is None else given.get(old) is None
 
 
 def _form(text: str, told_apart: Container[str] = ()) -> str:

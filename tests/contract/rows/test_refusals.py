@@ -175,11 +175,10 @@ def test_giving_both_spellings_of_one_id_lets_no_other_respelling_through(payout
     assert "'418' like '0418', '419' like '0419'." in message
 
 
-@pytest.mark.parametrize("old", [payout(), None], ids=["kept", "removed"])
-def test_giving_both_spellings_makes_them_two_rows(payouts, old):
+def test_giving_both_spellings_makes_them_two_rows(payouts):
     payouts.run(file_of(["000417"]))
 
-    assert payouts.left({"000417": old, "417": payout()}) == payouts.left(file_of(["417"])) == {}
+    assert payouts.left(file_of(["000417", "417"])) == payouts.left(file_of(["417"])) == {}
     assert payouts.paid == [("000417", 100), ("417", 100)]
 
 
@@ -408,6 +407,21 @@ def test_allow_lookalikes_accepts_the_ids_of_one_call_only(payouts, old, new):
     assert payouts.left(sheet("a", new, "0418")) == {}
     assert (new, 101) in payouts.paid
     assert "'418' like '0418'" in payouts.refusal(file_of(["418"]))
+
+
+@pytest.mark.parametrize("old, new", [("000417", "417"), ("73928e05", "7392800000")])
+def test_changed_id_is_refused_although_the_same_call_removes_the_old_one(payouts, old, new):
+    payouts.run(sheet("a", old))
+
+    assert f"{new!r} like {old!r}" in payouts.refusal(sheet("a", new) | {old: None})
+    assert f"{new!r} like {old!r}" in payouts.refusal(sheet("a") | {old: None} | sheet("a", new))
+
+
+def test_removal_under_a_respelled_id_is_refused_unless_it_has_the_stored_id_too(payouts):
+    payouts.fail(file_of(["000417"]), "before", ("pay", "000417"))
+
+    assert "'417' like '000417'" in payouts.refusal({"417": None})
+    assert payouts.left({"000417": None, "417": None}) == {}
 
 
 def test_removal_of_a_mangled_id_ends_no_check(payouts):
