@@ -19,6 +19,9 @@ class Row:
         change: How often it has changed.
         changed_at: When the file with its last change was saved.
         rejected_change: The last change for which a provider has answered with a rejection.
+        rejected_at: When that request was sent.
+        has_lost_rejection: Whether a restore has lost a rejection that no report has shown since. The logs don't say
+            which version it was for, so the journal records it for the first one that gets as far as the effect.
         unanswered: The providers that have left a request unanswered, which nothing has cleared up since.
         is_doubted: Whether the journal may be unsure about it. After a kill, that needs no request at all.
         requested_at: When a provider was last sent a request for it.
@@ -32,6 +35,8 @@ class Row:
     change: int = 0
     changed_at: float = 0
     rejected_change: int = 0
+    rejected_at: int = 0
+    has_lost_rejection: bool = False
     unanswered: set = field(default_factory=set)
     is_doubted: bool = False
     requested_at: int = 0
@@ -95,6 +100,7 @@ class Model:
         self.doubt_unfinished_rows(finished=set())
         for row in self.rows.values():
             row.has_lost_request = row.requested_at >= backup_at
+            row.has_lost_rejection = row.rejected_at >= backup_at
             row.is_restored = True
             if row.has_lost_request:  # Until its row asks for it again, only the status lists a lost attempt.
                 row.unanswered.clear()
@@ -126,7 +132,7 @@ class Model:
         if answer == "done" or not self._was_unanswered[row_id]:
             row.unanswered.discard(provider)
         if answer == "rejected":
-            row.rejected_change = row.change
+            row.rejected_change, row.rejected_at = row.change, row.requested_at
 
     def check_entry(self, provider, entry):
         """Check a request that a provider is about to carry out."""
@@ -200,6 +206,8 @@ class Model:
         for row_id, row in self.rows.items():
             item = left.get(row_id)
             state = item and item.state
+            if state == "rejected" and row.has_lost_rejection:
+                row.rejected_change, row.has_lost_rejection = row.change, False
             states = self._true_states(row_id, is_calm=is_calm and not self.has_seen_fault)
             # The logs only have digests, so a person has to compare a changed request with the provider's books.
             if row.has_lost_request and differs_from_logs(item):

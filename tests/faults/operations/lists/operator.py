@@ -105,10 +105,14 @@ class Operator:
         world = self._world
         world.pass_time(GRACE_SECONDS)  # A request may still be on its way.
         provider, reference = world.program.providers[item.key[0]], item.key[-1]
-        has_happened = any(each.reference == reference for each in provider.entries(item.id))
-        outcome = Accepted(reference) if has_happened else NotPerformed("not in the books")
-        world.log(f"{item.key} is resolved as {outcome!r}")
+        entries = [each for each in provider.entries(item.id) if each.reference == reference]
         with world.open() as j:
+            # After a restore, the books may have a correction of this attempt's request, under the same reference.
+            if entries and provider.name == "bank":
+                data = next(j.read(item.id, after=item.position - 1)).data
+                entries = [each for each in entries if each.payload == world.program.payload(provider, data)]
+            outcome = Accepted(reference) if entries else NotPerformed("not in the books")
+            world.log(f"{item.key} is resolved as {outcome!r}")
             j.admin.resolve(item.key, outcome, expected_position=j.get_effect(item.key).position, **SIGNED)
         world.model.rows[item.id].unanswered.discard(provider)
         world.model.rows[item.id].is_doubted = True  # The journal has yet to act on the resolution.

@@ -4,7 +4,7 @@ import contextlib
 
 import pytest
 
-from journal import Intent, NotPerformed
+from journal import Accepted, Intent, NotPerformed
 from tests.support.restores import Shop
 
 SIGNED = {"actor": "ann", "reason": "restored"}
@@ -16,7 +16,7 @@ def shop(tmp_path):
         yield Shop(tmp_path, stack, [tmp_path / "restored"], events=dict | None)
 
 
-def run(shop, rows, *, error=None, **options):
+def run(shop, rows, *, error=None, has_request=False, **options):
     """Mail each row's address, and return the state of each row that is left."""
 
     def send(address):
@@ -26,7 +26,8 @@ def run(shop, rows, *, error=None, **options):
 
     def mails(row):
         if row.data is not None:
-            yield Intent(("mail", row.id), lambda: send(row.data["to"]), permanent=LookupError, **options)
+            request = {"request": row.data} if has_request else {}
+            yield Intent(("mail", row.id), lambda: send(row.data["to"]), permanent=LookupError, **request, **options)
 
     return {each.id: each.state for each in shop.j.run_rows("mails", rows, intents=mails, max_sleep=0).left}
 
@@ -71,3 +72,22 @@ def test_lost_attempt_is_not_repeated_under_its_idempotency_key_unless_its_row_i
 
     assert run(shop, {"ann": {"to": "ann"}}, idempotent=3_600) == {"stranger": "missing"}
     assert shop.sent == ["ann"]
+
+
+def test_corrected_row_finishes_if_the_attempt_in_the_backup_is_resolved_as_not_performed(shop):
+    def resolve(outcome):
+        position = shop.j.get_effect(("mail", "bob")).position
+        shop.j.admin.resolve(("mail", "bob"), outcome, expected_position=position, **SIGNED)
+
+    corrected = {"bob": {"to": "new"}}
+    run(shop, {"bob": {"to": "old"}}, error=TimeoutError(), has_request=True)
+    shop.back_up()
+    resolve(NotPerformed("checked"))
+    run(shop, corrected, has_request=True)
+    restore(shop, corrected, has_request=True)
+    shop.j.admin.confirm_restored(logs=shop.logs, ignore_changes=["request"], **SIGNED)
+
+    for outcome in (NotPerformed("nothing went to the old address"), Accepted("new")):
+        assert run(shop, corrected, has_request=True) == {"bob": "uncertain"}
+        resolve(outcome)
+    assert (run(shop, corrected, has_request=True), shop.sent) == ({}, ["new"])
