@@ -1,5 +1,7 @@
 """A call only starts effects for the versions that it was given, even if another run overlaps it."""
 
+from functools import partial
+
 import pytest
 
 from journal import Journal
@@ -53,6 +55,16 @@ def test_interrupted_idempotent_payout_of_an_absent_row_is_not_repeated(payouts)
     report = payouts.run(file_of("b"))
 
     assert (list(states(report)), report.exit_status, payouts.paid) == (["a"], 1, [("b", 100)])
+
+
+def test_absent_row_is_not_ended_by_a_lookup_that_cannot_tell(payouts):
+    def intents(row, **options):
+        return [payouts.pay(row, on_uncertain="continue", **options)]
+
+    payouts.fail(file_of("a"), "before", ("pay", "a"), TimeoutError, intents=intents)
+
+    assert payouts.left({}, intents=partial(intents, reconcile=lambda: None)) == {"a": "missing"}
+    assert (payouts.left(file_of("a"), intents=intents), payouts.paid) == ({}, [("a", 100)])
 
 
 def test_absent_row_stays_rejected_or_uncertain(payouts):

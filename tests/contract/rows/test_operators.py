@@ -1,5 +1,6 @@
 """What a list reports after an operator has acted on it, and what it tells that operator."""
 
+from journal import NotPerformed
 from tests.contract.rows.scripts import BY, file_of, payout, states
 
 
@@ -37,3 +38,12 @@ def test_rows_of_a_paused_list_are_stuck_until_it_is_resumed(payouts):
     assert payouts.j.admin.status().needs_operator
     payouts.j.admin.resume("payouts", **BY)
     assert payouts.left(file_of("ab")) == {}
+
+
+def test_rejection_that_is_resolved_without_a_resend_waits_for_an_edit(payouts):
+    rows = {"a": payout(account="closed")}
+    payouts.run(rows)
+    payouts.j.admin.resolve(("pay", "a"), NotPerformed("not in the statement"), **BY)
+
+    assert (payouts.left(rows), payouts.requests) == ({"a": "parked"}, [("pay", "a")])
+    assert (payouts.left(file_of("a")), payouts.paid) == ({}, [("a", 100)])

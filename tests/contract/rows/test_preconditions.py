@@ -3,6 +3,7 @@
 import pytest
 
 from journal import NotPerformed
+from journal._rows.gate import RowGate
 from tests.contract.rows.scripts import payout
 from tests.support.async_adapter import blocking
 from tests.support.intent_races import before_intent
@@ -59,3 +60,13 @@ def test_second_effect_of_a_row_does_not_start_after_a_change(payouts, store, da
     assert payouts.mailed == []
     assert payouts.left({"ann": data}) == {}
     assert (payouts.paid, payouts.mailed, payouts.lookups) == ([("ann", 100)], mailed, [])
+
+
+def test_unsent_edit_is_not_stuck_once_another_run_has_changed_it_back(payouts, store, races):
+    def intents(row):
+        return [payouts.mail(row)]
+
+    payouts.run({"ann": payout()}, intents=intents)
+    races.before(RowGate, "check_done", lambda: store(payout()))
+
+    assert payouts.run({"ann": payout(5)}, intents=intents).exit_status != 1

@@ -297,13 +297,13 @@ def book(tx):
 @pytest.mark.parametrize("name", ["Execute", "on_permanent_failure"])
 def test_command_or_handler_is_refused_before_any_effect_of_the_row(payouts, name):
     def intents(row):
-        last = Execute("book", book) if name == "Execute" else payouts.mail(row, on_permanent_failure=lambda _: [])
+        last = Execute(book, name="book") if name == "Execute" else payouts.mail(row, on_permanent_failure=lambda _: [])
         return [payouts.pay(row), last]
 
     (row,) = payouts.run(file_of("a"), intents=intents).left
 
     assert (row.state, payouts.requests) == ("stuck", [])
-    assert name in row.error
+    assert "use a Saga" in row.error
     assert (payouts.left(file_of("a")), len(payouts.paid)) == ({}, 1)
 
 
@@ -391,6 +391,24 @@ def test_next_file_runs_although_an_old_row_was_copied_into_its_place(payouts):
     payouts.run(sheet(*"abcdef"))
 
     assert payouts.left(sheet(*"ghcjkl")) == {}
+
+
+def test_new_row_without_any_data_may_take_the_place_of_another(sync):
+    sync.run({"a": {"note": "first"}, "b": {}})
+
+    assert sync.left({"a": {"note": "first"}, "c": {}}) == {}
+
+
+def test_row_of_an_earlier_file_is_no_neighbour_although_no_effect_came_in_between(sync):
+    for rows in ({"old": 5}, {"a": 1}, {"new": 5, "a": 1}):
+        assert sync.left(rows, intents=lambda _: []) == {}
+
+
+def test_new_row_may_take_the_place_of_one_whose_data_was_deleted(payouts):
+    payouts.run(sheet("a", "b"))
+    payouts.j.store.compact("b", next(payouts.j.read("b")).position)
+
+    assert payouts.left(sheet("a", "c")) == {}
 
 
 def test_member_who_joins_as_another_leaves_gets_the_same_voucher(payouts):

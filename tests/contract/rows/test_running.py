@@ -9,6 +9,7 @@ import pytest
 import journal
 from journal import Intent, Row
 from tests.contract.rows.scripts import DEFERRED, file_of, payout
+from tests.support.intent_races import before_each_commit
 from tests.support.small_pages import NAMES
 from tests.support.threads import TIMEOUT_SECONDS
 
@@ -102,6 +103,34 @@ def test_rows_on_three_pages_are_stored_compared_removed_and_reported(sync, smal
     assert sync.left(dict.fromkeys(NAMES, 1)) == sync.left(dict.fromkeys(NAMES, 1)) == {}
     assert sync.left({"a": 1}, remove_missing=7) == {}
     assert sync.pushed == [(each, 1) for each in NAMES] + [(each, None) for each in NAMES[1:]]
+
+
+@pytest.mark.parametrize(
+    "limit, value, counts", [("ROWS", 2, {0, 2, 4, 5}), ("BYTES", 25, {0, 2, 4, 5}), ("BYTES", 1, {0, 1, 2, 3, 4, 5})]
+)
+def test_large_file_is_stored_in_several_commits(sync, monkeypatch, limit, value, counts):
+    monkeypatch.setattr(f"journal._rows.changes._COMMIT_{limit}_MAX", value)
+    reader, stored = journal.Journal(sync.j._handle), set()
+
+    with before_each_commit(sync.j, lambda: stored.add(len(list(reader.read())))):
+        assert sync.left(dict.fromkeys("abcde", "ten bytes!")) == {}
+
+    assert stored == counts
+
+
+def test_row_is_not_sent_if_its_own_condition_gives_up(payouts):
+    def intents(row):
+        return [payouts.pay(row, give_up_if=lambda: row.id == "a")]
+
+    payouts.run(file_of("ab"), intents=intents)
+
+    assert payouts.paid == [("b", 100)]
+
+
+def test_list_runs_in_memory_where_no_secret_is_stored():
+    with journal.open(":memory:") as j:
+        assert j.run_rows("list", {"a": 1}, intents=lambda row: [Intent(row.id, lambda: row.data)]).left == ()
+        assert j.result("a") == 1
 
 
 def test_concurrency_runs_that_many_rows_at_once(path):

@@ -200,3 +200,17 @@ def test_dismissed_row_can_still_be_retried_after_forgetting(payouts):
 
     assert forget(payouts.j).events == 0
     assert payouts.j.admin.resend_stream("payouts", "a", **BY).events == 1
+
+
+def test_erased_row_whose_outcome_is_unknown_is_not_reported_as_missing(payouts):
+    payouts.bank_has = "keys"
+    payouts.kill(file_of("a"), "after", ("pay", "a"))
+    payouts.run({"a": None})
+    for version in list(payouts.j.read("a")):
+        payouts.j.admin.park_event("payouts", version.position, force=True, **BY)
+    payouts.run({})
+    erase(payouts.j)
+
+    (row,) = payouts.run({}).left
+
+    assert (row.id, row.key, row.state) == ("", ("pay", "a"), "stuck")
