@@ -234,7 +234,7 @@ def _batches(changes: list[Change]) -> Iterator[list[Change]]:
     size = 0
     for change in changes:
         size += len(change.draft[0])
-        if batch and (size > _COMMIT_BYTES_MAX or len(batch) == _COMMIT_ROWS_MAX):
+        if size > _COMMIT_BYTES_MAX or len(batch) == _COMMIT_ROWS_MAX:
             yield batch
             batch, size = [], len(change.draft[0])
         batch.append(change)

@@ -146,6 +146,6 @@ def _told_apart(known: list[str], groups: Iterable[list[str]]) -> list[str]:
     for ids in (each for each in groups if len(each) > 1):
         for index, name in enumerate(names):
             skipped = {*told_apart, *names[index + 1 :]}
-            if name not in told_apart and len({_form(each, skipped) for each in ids}) < len(ids):
+            if len({_form(each, skipped) for each in ids}) < len(ids):
                 told_apart.append(name)
     return told_apart
