@@ -4,7 +4,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from journal import Saga, Step
+from journal import NotPerformed, Saga, Step
 from tests.contract.sagas.shop import DAY, OPERATOR, Declined
 from tests.support import restores
 
@@ -19,6 +19,32 @@ def test_uncertain_step_without_an_error_of_its_own_is_explained(shop):
     orders.work(after=DAY)
 
     assert orders.get("1").error == "nobody can tell whether it has happened"
+
+
+def test_step_that_has_given_up_in_doubt_keeps_its_own_error(shop):
+    orders = shop.release(shop.step("charge", idempotent="forever", give_up_after=DAY))
+    shop.before["charge"] = TimeoutError("the bank is slow")
+    orders.begin()
+
+    for _ in range(2):
+        orders.work(after=2 * DAY)
+
+    assert "the bank is slow" in orders.get("1").error
+
+
+@pytest.mark.parametrize(
+    "options", [{}, {"optional": True, "idempotent": "forever", "give_up_after": DAY}], ids=["passed", "gave up"]
+)
+def test_harmless_step_in_doubt_is_neither_the_present_step_nor_left_to_check(shop, options):
+    orders = shop.release(shop.step("mail", undo=None, on_uncertain="continue", **options), "charge")
+    shop.before = {"mail": TimeoutError(), "charge": NotPerformed("down")}
+    orders.begin()
+
+    for _ in range(2):
+        orders.work(after=DAY)
+
+    assert (orders.where, orders.get("1").error) == (("running", "charge"), "NotPerformed: down")
+    assert orders.abandon("1", **OPERATOR).in_doubt == []
 
 
 def test_result_that_a_lookup_has_found_is_left_out_while_a_decline_contradicts_it(shop):

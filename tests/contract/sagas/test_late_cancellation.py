@@ -6,10 +6,14 @@ from functools import partial
 import pytest
 
 from journal import NotPerformed, Refused, RetryAfter, Saga, Step, Undo
+from journal._base.codec.keys import encode_key
+from journal._base.storage import Write
+from journal._engine.effects import ledger
 from journal.sagas.door import writes
 from journal.testing import explore
 from tests.contract.sagas.played import HOUR, MINUTE, PlayedShop
 from tests.contract.sagas.shop import OPERATOR, Declined, Order, Shop, approval
+from tests.support.async_adapter import blocking
 from tests.support.threads import BackgroundCall
 
 only_sync = pytest.mark.parametrize("facade_name", ["sync"])
@@ -151,6 +155,17 @@ def test_answer_that_is_refused_as_too_late_does_not_cancel_the_saga(shop):
     shop.play(orders, MINUTE)
 
     assert shop.done == SHIPPED
+
+
+@pytest.mark.slow
+def test_cancellation_is_refused_at_a_later_wait_even_if_the_step_has_lost_its_record(shop):
+    orders = shop.release("charge", shop.step("ship", undo="impossible"), approval(optional=True))
+    orders.run("1", Order())
+    rows = ledger.row_keys(encode_key(("order/1", "step", "ship")))
+    blocking(orders.j)._run(write for write in [Write(rows=[(row, None) for row in rows])])
+
+    with pytest.raises(Refused, match="can't be undone"):
+        orders.cancel("1")
 
 
 def test_cancellation_is_refused_while_a_later_step_fails(shop):

@@ -57,7 +57,7 @@ def test_undone_saga_lists_only_the_undos_of_its_steps_that_have_happened(shop):
 
 @pytest.mark.slow
 def test_abandoned_saga_lists_the_undo_of_a_pruned_step(shop):
-    orders = shop.with_approval()
+    orders = shop.release("charge", approval(), "pack", shop.step("ship", undo="impossible"))
     orders.begin()
     orders.abandon("1", **OPERATOR)
     orders.work()
@@ -65,8 +65,13 @@ def test_abandoned_saga_lists_the_undo_of_a_pruned_step(shop):
 
     orders.j.store.prune_effects(older_than=DAY)
 
-    charge, *_, undo = progress_of(orders).steps
-    assert (charge.state, undo.name, undo.note) == ("pruned", "undo charge", "won't run")
+    assert [(step.name, step.state, step.note) for step in progress_of(orders).steps] == [
+        ("charge", "pruned", "it happened, and its record was deleted"),
+        ("approval", "unanswered", ""),
+        ("pack", "not-started", ""),
+        ("ship", "not-started", "can't be undone"),
+        ("undo charge", "not-started", "won't run"),
+    ]
 
 
 @pytest.mark.slow

@@ -8,7 +8,8 @@ from typing import ClassVar
 import pytest
 
 import journal
-from journal import NotPerformed, Refused, Saga, Step, Uncertain, Undo
+from journal import NotPerformed, Refused, RetryAfter, Saga, Step, Uncertain, Undo
+from journal.testing import ManualClock
 from tests.contract.sagas.shop import OPERATOR, Order, Orders, elsewhere
 from tests.support.stubs import Stub
 from tests.support.threads import wait_until
@@ -35,6 +36,15 @@ def test_run_creates_the_cursor_again_after_its_deletion(shop):
 
     assert orders.run("2", Order()).status == "done"
     assert [each.name for each in orders.j.admin.consumers()] == ["order"]
+
+
+@pytest.mark.slow
+def test_repeated_run_does_not_ask_a_condition_again(shop):
+    asked = []
+    orders = shop.release(shop.step("charge", only_if=lambda order: asked.append(order.id) is None))
+
+    assert [orders.run(each, Order()).status for each in "121"] == ["done"] * 3
+    assert asked == ["1", "2"]
 
 
 def test_cancellation_during_the_last_step_keeps_the_saga_from_ending_as_done(shop):
@@ -82,7 +92,9 @@ def test_validate_sees_the_ending_only_after_the_last_outcome_is_stored(open_jou
     assert j.get_effect(("order/1", "step", "charge")).phase == "accepted"
 
 
-def test_worker_takes_over_after_run_has_failed(new_journal_location):
+def test_worker_takes_over_after_run_has_failed(new_journal_location, monkeypatch):
+    monkeypatch.setattr("journal.sagas.callers._CHECK_SECONDS", 0.01)
+    monkeypatch.setattr("journal.sagas.callers._PATIENCE_SECONDS", NEVER_SECONDS)
     charge = Stub(NotPerformed("503"), "receipt")
     saga = Saga("order", int, [Step("charge", charge, undo=Undo(Stub()))])
     with journal.open(new_journal_location(), create=True, state=saga.reducer) as j, saga.consumer(j):
@@ -157,3 +169,15 @@ def test_waits_for_callers_leave_workers_for_other_sagas(new_journal_location, m
             wait_until(lambda: saga.get(j, "healthy").status == "done")
             for number in range(4):  # This ends the one wait that there is.
                 saga.run(j, str(number), True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_manual, max_sleep", [(False, None), (True, 60)])
+def test_recover_sleeps_until_a_retry_unless_its_clock_is_manual_and_it_has_no_max_sleep(is_manual, max_sleep):
+    saga = Saga("order", int, [Step("charge", Stub(RetryAfter(0.05), "receipt"), undo=None)])
+    with journal.open(":memory:", state=saga.reducer, **({"clock": ManualClock()} if is_manual else {})) as j:
+        saga.start(j, "1", 0)
+
+        saga.recover(j, max_sleep=max_sleep)
+
+        assert saga.get(j, "1").status == "done"

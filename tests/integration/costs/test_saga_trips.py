@@ -33,6 +33,21 @@ def test_run_takes_five_commits_and_no_read(postgres_url, counts):
         assert state == saga.get(j, "second")
 
 
+def test_declined_run_handles_each_event_once_and_stops_at_the_last(postgres_url, counts):
+    def decline(_):
+        raise PermissionError
+
+    steps = [Step("reserve", str, undo=Undo(print)), Step("charge", decline, undo=None)]
+    saga = Saga("order", int, steps, permanent=PermissionError)
+    with journal.open(postgres_url, create=True, state=saga.reducer) as j:
+        saga.run(j, "first", 0)
+        counts.clear()
+
+        assert saga.run(j, "second", 0).status == "undone"
+
+        assert counts["trips"] <= 19
+
+
 @pytest.mark.parametrize("is_elsewhere", [False, True], ids=["one handle", "two handles"])
 def test_run_takes_at_most_nine_round_trips_beside_a_worker_and_a_timer(
     postgres_url, counts, monkeypatch, is_elsewhere
