@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from contextvars import Context
 from dataclasses import dataclass, field
 from functools import partial
 from random import Random
 from typing import Any, NamedTuple, TypeVar
+from unittest import mock
 
 import pytest
 from hypothesis import given, settings, strategies as st
 
 from recovery import Execute, Intent, Settled
-from recovery.requests import Block, Spawn, Steps
-from recovery.source import EffectEnding, EventWork, Unsettled, WalkOptions
+from recovery.chains import ChainedIntent
+from recovery.halts import Halts
+from recovery.requests import Block, Sleeper, Spawn, Steps
+from recovery.source import Begun, EffectEnding, EventWork, Unsettled, WalkOptions
 from recovery.walker import walk
+from recovery.workers import Workers
 
 T = TypeVar("T")
 
@@ -41,6 +46,7 @@ class FakeEffect:
     intent: Intent
     encoded_key: bytes
     calls: list[str]
+    reads: list[str]
     is_accepted: bool = False
     handler_name: str = "on_permanent_failure"
     provider = None
@@ -49,6 +55,7 @@ class FakeEffect:
         return True
 
     def read_status(self) -> Steps[Unsettled]:
+        self.reads.append(f"read {self.intent.key}")
         return done(Unsettled(is_new=True))
 
     def settle(self, following: object, check_halted: Callable[[int], None]) -> Steps[EffectEnding]:
@@ -63,20 +70,25 @@ class FakeEffect:
 
 @dataclass
 class FakeSource:
+    """`work_fields` are set on the `EventWork` of each event."""
+
     pages: list[list[Order] | Exception]
+    work_fields: dict[str, Any] = field(default_factory=dict)
     calls: list[str] = field(default_factory=list)
+    reads: list[str] = field(default_factory=list)
 
     def read_page(self) -> Steps[list[EventWork[Order, FakeEffect]]]:
         page = self.pages.pop(0) if self.pages else []
         if isinstance(page, Exception):
             raise page
-        return done([EventWork(order) for order in page])
+        return done([EventWork(order, **self.work_fields) for order in page])
 
     def prepare(self, item: Intent | Execute, work: EventWork[Order, FakeEffect]) -> FakeEffect:
         assert isinstance(item, Intent)
-        return FakeEffect(item, str(item.key).encode(), self.calls, is_accepted=item.request == "accepted")
+        return FakeEffect(item, str(item.key).encode(), self.calls, self.reads, is_accepted=item.request == "accepted")
 
     def prefetch(self, items: list[FakeEffect]) -> Steps[None]:
+        self.reads += [f"prefetch {item.intent.key}" for item in items]
         return done(None)
 
     def find_orphan(self, work: EventWork[Order, FakeEffect]) -> Steps[None]:
@@ -149,6 +161,102 @@ def test_walk_announces_the_next_effect_of_an_event_and_withdraws_it_after_a_fai
     ]
     assert settled.stopped is not None
     assert (settled, settled.ran, settled.stopped.op_id, settled.stopped.reason) == (3, 2, "bob", "failed")
+
+
+def ending_as(ending: str, key: str) -> Intent:
+    return Intent(key, lambda: ending)
+
+
+@pytest.mark.parametrize(
+    "form, endings, reads",
+    [
+        (list, ["ran ran", "ran ran"], []),
+        (list, ["reused", "reused ran"], ["prefetch a", "prefetch b"]),
+        (iter, ["ran", "ran ran"], ["read a"]),
+        (iter, ["ran", "reused ran"], ["read a", "read b"]),
+        (iter, ["reused", "reused ran ran"], ["prefetch a", "read a", "prefetch b", "read b"]),
+    ],
+)
+def test_record_is_only_read_in_advance_if_its_effect_may_have_run(
+    form: Callable[..., object], endings: list[str], reads: list[str]
+) -> None:
+    """`endings` are those of two events' effects, and `reads` are those for the second event."""
+    source = FakeSource([[Order(1, "ann"), Order(2, "bob")]])
+
+    def intents(order: Order) -> object:
+        source.reads.clear()
+        return form(map(ending_as, endings[order.position - 1].split(), "abc"))
+
+    assert perform(walk(source, 0, WalkOptions(intents=intents))) == 2
+    assert source.reads == reads
+
+
+def test_retry_of_an_unchanged_list_reads_its_records_once_and_shares_its_commits() -> None:
+    source = FakeSource([[Order(1, "ann")]], {"begun": [Begun(b"a", is_handled=False)]})
+
+    perform(walk(source, 0, WalkOptions(intents=lambda _: [ending_as("ran", key) for key in "ab"])))
+
+    assert source.reads == ["prefetch a", "prefetch b"]
+    assert source.calls == ["settle a, then b", "settle b, then None"]
+
+
+def chain(calls: list[str], _order: Order) -> Iterable[Intent]:
+    for key in "ab":
+        calls.append(f"yield {key}")
+        yield ChainedIntent(key, lambda: "ran", has_next=key == "a", give_up_if=lambda: False)
+
+
+def test_chain_of_a_new_event_is_announced_at_once_and_needs_no_common_slot() -> None:
+    require_common_slot = mock.Mock()
+    source = FakeSource([[Order(1, "ann")]], {"require_common_slot": require_common_slot})
+
+    perform(walk(source, 0, WalkOptions(intents=partial(chain, source.calls))))
+
+    assert source.calls == ["yield a", "yield b", "settle a, then b", "settle b, then None"]
+    assert (source.reads, require_common_slot.call_count) == ([], 0)
+
+
+def test_chain_of_an_unfinished_event_is_advanced_like_any_other_generator() -> None:
+    source = FakeSource([[Order(1, "ann")]], {"unfinished": [b"a"]})
+
+    perform(walk(source, 0, WalkOptions(intents=partial(chain, source.calls))))
+
+    assert source.calls == ["yield a", "settle a, then None", "yield b", "settle b, then None"]
+
+
+def test_chain_does_not_start_if_the_order_of_its_event_is_unknown() -> None:
+    source = FakeSource([[Order(1, "ann")]])
+    options = WalkOptions(intents=partial(chain, []), ordered_by=mock.Mock(side_effect=ApplicationError))
+
+    with pytest.raises(ApplicationError):
+        perform(walk(source, 0, options))
+
+    assert source.calls == ["withdraw a"]
+
+
+def test_gate_is_not_asked_whether_an_event_that_has_stopped_is_done() -> None:
+    gate = mock.Mock(begin_turn=lambda _: done(True), check_done=mock.Mock(side_effect=ApplicationError))
+    options = WalkOptions(intents=lambda _: [ending_as("reused", "a"), ending_as("failed", "b")], gate=gate)
+
+    stop = perform(walk(FakeSource([[Order(1, "ann")]]), 0, options)).stopped
+
+    assert stop is not None
+    assert (stop.key, stop.reason) == ("b", "failed")
+
+
+@pytest.mark.parametrize("cause", ["end of a worker", "wake"])
+def test_wakeup_just_before_the_coordinator_sleeps_is_not_lost(cause: str) -> None:
+    workers: Workers[str] = Workers(Halts())
+    spawn = next(workers.start(1, "ann", done(None), lambda: True, Context()))
+    sleeper = Sleeper()
+
+    if cause == "wake":
+        workers.wake()
+    else:
+        spawn.on_end(None)
+    workers.wake_on_end(sleeper)
+
+    assert sleeper.is_woken
 
 
 class Step(NamedTuple):

@@ -63,6 +63,17 @@ def test_callback_after_a_slow_call_waits_for_a_common_slot(traffic: ListTraffic
     assert len(traffic.calls["bank"]) == 1
 
 
+def test_second_call_at_a_slow_provider_needs_no_common_slot(traffic: ListTraffic) -> None:
+    traffic.options |= {"export": {"provider": None}, "capture": {"provider": "bank"}}
+    traffic.replies |= {"bank": Reply(5), "export": Reply(20)}
+    traffic.order("bank", "capture")
+    traffic.order("export", count=CONCURRENCY, at=2, every=0.1)
+
+    traffic.run(30)
+
+    assert traffic.calls["capture"][0].at == pytest.approx(5, abs=0.1)
+
+
 @pytest.mark.parametrize("is_handler", [False, True], ids=["intents", "handler"])
 def test_finished_effect_needs_no_slot_in_a_later_turn(traffic: ListTraffic, is_handler: bool) -> None:
     """Taking a slow provider's slot frees the common one, which a backlog could then take in every turn."""

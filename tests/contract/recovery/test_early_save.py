@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 import journal
-from journal import Committed, Intent, NotPerformed
+from journal import Committed, Intent, Journal, NotPerformed
 from journal._base.storage import Write
 from journal._engine.consumers.concurrent.coordinator import Coordinator
 from journal._engine.consumers.progress.cursor_rows import CursorView
@@ -15,7 +15,7 @@ from recovery.scheduling.scheduler import Scheduler
 from tests.contract.recovery.payroll import BY, Payroll
 from tests.support.races import Races
 from tests.support.stubs import RecordingLogger, Stub
-from tests.support.threads import wait_until
+from tests.support.threads import BackgroundCall, BlockingStub, wait_until
 
 pytestmark = pytest.mark.usefixtures("no_timed_work")
 
@@ -49,6 +49,38 @@ def test_lone_event_saves_its_cursor_with_its_outcome(payroll: Payroll, shared: 
         payroll.wait_for("ann 1")
 
     assert shared == {payroll.positions["ann 1"]}
+
+
+@WORKERS
+@pytest.mark.lmdb
+def test_backlog_saves_its_cursor_only_with_the_last_outcome(
+    payroll: Payroll, shared: set[int], concurrency: int
+) -> None:
+    payroll.add("ann 1", "ann 2")
+
+    payroll.recover(concurrency=concurrency)
+
+    assert shared == {payroll.positions["ann 2"]}
+
+
+def test_cursor_does_not_pass_an_effect_that_is_orphaned_during_the_last_one(payroll: Payroll) -> None:
+    payroll.add("ann 1")
+    other = Journal(payroll.j._handle)  # `j` may be an adapter of the async API.
+    slow = BlockingStub(TimeoutError())
+    other_call = BackgroundCall(lambda: other.recover(0, intents=lambda _: [Intent("ann bonus", slow)]))
+    slow.wait_until_entered()
+
+    def let_the_bonus_time_out() -> None:
+        slow.open()
+        other_call.result()
+
+    payroll.bank["ann 1"] = let_the_bonus_time_out
+
+    stop = payroll.recover().stopped
+
+    assert stop is not None
+    assert (stop.reason, stop.key, payroll.paid) == ("orphaned", "ann bonus", ["ann 1"])
+    assert payroll.j.cursor("wages") < payroll.positions["ann 1"]
 
 
 @pytest.mark.lmdb

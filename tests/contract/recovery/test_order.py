@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from journal import AsyncJournal, Committed, Intent, Journal, NotPerformed, Settled
+from journal._base.storage import PAGE_RECORDS
 from tests.support.stubs import Boom, LogLine, RecordingLogger, raising
 from tests.support.threads import wait_until
 from tests.support.virtual_time import run_in_virtual_time
@@ -255,6 +256,18 @@ def test_large_waiting_event_does_not_block_the_rest_of_its_page(bank: Bank, mon
     assert bank.sent == ["bob charge", "ann charge", "ann refund"]
 
 
+@pytest.mark.slow
+def test_slow_event_does_not_block_the_next_page(bank: Bank) -> None:
+    bank.append("ann charge")
+    bank.j.append_all("logins", [(str(number), 1) for number in range(PAGE_RECORDS)])
+    bank.append("bob charge")
+    bank.hold("ann charge", until="bob charge")
+
+    bank.recover(intents=lambda event: [] if event.stream == "logins" else bank.intents(event))
+
+    assert bank.sent == ["bob charge", "ann charge"]
+
+
 def test_backlog_is_not_read_ahead_after_the_timeout() -> None:
     asked = []
 
@@ -274,3 +287,37 @@ def test_backlog_is_not_read_ahead_after_the_timeout() -> None:
         return await j.recover(0, intents=intents, ordered_by=customer, concurrency=2, timeout=1)
 
     assert (run_in_virtual_time(main).ran, asked) == (1, [1, 2, 3])  # The call stops at the third event.
+
+
+def test_timeout_lets_a_later_event_finish_its_effects() -> None:
+    def intents(event: Committed) -> list[Intent]:
+        return [Intent(event.effect_key(str(seconds)), partial(asyncio.sleep, seconds)) for seconds in event.data]
+
+    async def main(j: AsyncJournal) -> Settled:
+        await j.append_all("ann", [("charge", [2]), ("refund", [1])])
+        await j.append("bob", [3, 1], op_id="charge")  # Its second effect starts after the stop at Ann's refund.
+        return await j.recover(0, intents=intents, concurrency=2, timeout=1)
+
+    settled = run_in_virtual_time(main)
+
+    assert settled.stopped is not None
+    assert (settled.stopped.op_id, settled.stopped.reason, settled.ran) == ("refund", "timeout", 3)
+
+
+@pytest.mark.parametrize("op_id", ["login", "unordered"])
+def test_event_that_ends_before_an_earlier_one_is_asked_for_its_intents_once(op_id: str) -> None:
+    asked = []
+
+    def intents(event: Committed) -> list[Intent]:
+        asked.append(event.op_id)
+        return [] if event.op_id == "login" else [Intent(event.op_id, partial(asyncio.sleep, 1))]
+
+    async def main(j: AsyncJournal) -> None:
+        await j.append_all("shop", [("charge", 1), (op_id, 1)])
+        customers = {"charge": "ann", "login": "bob"}
+        with pytest.raises(KeyError) if op_id == "unordered" else contextlib.nullcontext():
+            await j.recover(0, intents=intents, ordered_by=lambda event: customers[event.op_id], concurrency=2)
+
+    run_in_virtual_time(main)
+
+    assert asked == ["charge", op_id]

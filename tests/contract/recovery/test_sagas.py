@@ -16,6 +16,7 @@ from tests.support.async_adapter import blocking
 from tests.support.stubs import Boom, Clock, Stub
 from tests.support.threads import TIMEOUT_SECONDS, wait_until
 from tests.support.trips import BY, COMPENSATED, COMPLETED, Agency, Declined, key
+from tests.support.virtual_time import run_in_virtual_time
 
 WITHOUT_HANDLER = {"on_permanent_failure": None}
 WITHOUT_LOOKUP = {"idempotent": "forever", "reconcile": None}
@@ -109,6 +110,29 @@ def test_intent_in_a_finally_block_is_not_lost_without_a_handler_either(j: Journ
     j.append("trip-2", "ordered", op_id="2")
     assert j.recover("trips", intents=as_advised).stopped is None
     assert j.result("unlock") == "unlocked"
+
+
+def test_failed_compensation_closes_the_generator_and_is_not_hidden_by_its_error() -> None:
+    closed = []
+
+    async def steps() -> AsyncIterator[Intent]:
+        cancel = Intent("cancel", Stub(NotPerformed("try again")))
+        try:
+            yield Intent("charge", Stub(Declined()), permanent=Declined, on_permanent_failure=lambda _: [cancel])
+        finally:
+            closed.append(True)
+            raise Boom
+
+    async def main(j: journal.AsyncJournal) -> None:
+        await j.append("trip-1", "ordered", op_id="1")
+        generator = steps()  # While we refer to it, the garbage collector can't close it.
+
+        stop = (await j.recover(0, intents=lambda _: generator)).stopped
+
+        assert stop is not None
+        assert (stop.key, stop.reason, closed) == ("cancel", "failed", [True])
+
+    run_in_virtual_time(main)
 
 
 def test_replay_passes_the_same_error_and_sends_nothing(agency: Agency) -> None:
@@ -544,6 +568,23 @@ def test_handled_failure_of_another_event_does_not_hide_a_changed_key(
 
     assert agency.stop_reason(cursor) == "orphaned"
     assert agency.requests == [*COMPENSATED, *between, "flight"]
+
+
+@pytest.mark.parametrize(
+    "hotel_key, reason, sent",
+    [(key("hotel"), None, ["flight", "hotel"]), ("new", "orphaned", ["flight"])],
+    ids=["same key", "changed key"],
+)
+def test_generator_is_checked_for_a_changed_key_after_it_has_retried_an_earlier_effect(
+    agency: Agency, hotel_key: object, reason: str | None, sent: list[str]
+) -> None:
+    for action, error in [("flight", NotPerformed("try again")), ("hotel", TimeoutError())]:
+        agency.errors[action].append(error)
+        agency.j.recover(0, intents=lambda event, action=action: [agency.step(event, action)])
+    agency.intents = lambda event: iter([agency.step(event, "flight"), agency.step(event, "hotel", key=hotel_key)])
+
+    assert agency.stop_reason(0) == reason
+    assert agency.requests == ["flight", "hotel", *sent]
 
 
 def test_prepended_intent_that_fails_does_not_lose_the_compensations(agency: Agency) -> None:

@@ -30,7 +30,7 @@ def opened(logger=None):
     return j
 
 
-def recover(j, intents):
+def recover(j, intents, **options):
     """Recover all events at once. The first commit waits until they have all started, so that they share the next."""
     asked, group = [], j._handle.group
     commit = group.commit
@@ -42,7 +42,7 @@ def recover(j, intents):
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(group, "commit", commit_late)
-        return j.recover(0, intents=lambda event: asked.append(event) or intents(event), concurrency=EVENTS)
+        return j.recover(0, intents=lambda event: asked.append(event) or intents(event), concurrency=EVENTS, **options)
 
 
 def count_accepted(j):
@@ -91,8 +91,16 @@ def test_slow_logger_does_not_make_a_batch_wait_for_all_of_its_lines():
     assert (len(logged), logged_before_run) == (EVENTS, [True] * EVENTS)
 
 
-@pytest.mark.parametrize("form", ["list", "generator", pytest.param("handler", marks=pytest.mark.slow)])
-def test_functions_of_one_event_can_share_a_connection_to_sqlite(form):
+@pytest.mark.parametrize(
+    "form, on_unresolved",
+    [
+        ("list", None),
+        ("generator", None),
+        pytest.param("handler", None, marks=pytest.mark.slow),
+        pytest.param("list", lambda *_: "retry", marks=pytest.mark.slow, id="list without shared commits"),
+    ],
+)
+def test_functions_of_one_event_can_share_a_connection_to_sqlite(form, on_unresolved):
     barrier = threading.Barrier(EVENTS)  # Each event needs a thread of its own to pass this.
 
     def query(connection):
@@ -119,7 +127,8 @@ def test_functions_of_one_event_can_share_a_connection_to_sqlite(form):
             yield Intent(event.effect_key("pay"), declined, permanent=Boom, on_permanent_failure=lambda _: undos)
 
     with opened() as j:
-        settled = recover(j, {"list": as_list, "generator": as_generator, "handler": with_handler}[form])
+        intents = {"list": as_list, "generator": as_generator, "handler": with_handler}[form]
+        settled = recover(j, intents, on_unresolved=on_unresolved)
 
     assert (settled.stopped, settled.ran) == (None, 3 * EVENTS)
 
