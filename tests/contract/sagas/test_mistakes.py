@@ -43,6 +43,10 @@ MISTAKES = {
     "timeout": (TypeError, [Wait("bad", timeout=60)]),
     "every": (ValueError, [Wait("bad", timeout=None, every=0)]),
     "poll": (TypeError, [Wait("bad", timeout=None, poll=undo)]),
+    "it follows a step": (
+        ValueError,
+        [step("ship", undo="impossible"), step("mail"), Wait("bad", timeout=DAY)],
+    ),
     "its timeout can't undo": (ValueError, [step("ship", undo="impossible"), Wait("bad", timeout=DAY)]),
 }
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from journal import Intent
-from tests.contract.sagas.shop import OPERATOR, Order, elsewhere
+from journal import Intent, NotPerformed
+from tests.contract.sagas.shop import OPERATOR, Declined, Order, elsewhere
 from tests.support.async_adapter import blocking
 from tests.support.stubs import unused
 
@@ -38,6 +38,20 @@ def test_replay_of_an_abandoned_saga_leaves_a_step_in_doubt_to_the_operator(shop
     replay(orders)
 
     assert reconcile.count == 0
+
+
+@pytest.mark.slow
+def test_replay_of_an_abandoned_saga_ends_its_failing_undo_although_the_release_lacks_that(shop):
+    shop.before = {"ship": Declined(), "unhold": NotPerformed("down")}
+    orders = shop.release("hold", "charge", "ship")
+    orders.run("1", Order())
+    orders.abandon("1", **OPERATOR)
+    orders = shop.release("other")
+
+    assert replay(orders).stopped is None
+
+    assert orders.j.get_effect(("order/1", "undo", "hold")).reason == "permanent"
+    assert shop.done == ["hold", "charge", "uncharge"]
 
 
 def test_worker_passes_the_point_of_no_return_after_another_process_has_run_its_step(shop):

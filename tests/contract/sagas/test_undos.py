@@ -1,9 +1,11 @@
 """Named undos, what an undo sees, and the undos that a release changes."""
 
+from functools import partial
+
 import pytest
 
 from journal import NotPerformed, Undo, Wait
-from tests.contract.sagas.shop import DAY, OPERATOR, Order, approval
+from tests.contract.sagas.shop import DAY, OPERATOR, Order, Shop, approval
 
 
 def charge(shop, *names):
@@ -26,6 +28,20 @@ def test_named_undos_run_in_order_and_once(shop):
     shop.before.clear()
 
     assert (orders.work(after=DAY), shop.done) == ([], ["close", "refund", "unhold"])
+
+
+@pytest.mark.parametrize("provider, expected", [(None, "bank"), ("refunds", "refunds")])
+@pytest.mark.slow
+def test_undo_obeys_the_rate_limit_of_its_own_provider_or_else_of_its_steps(open_journal, clock, provider, expected):
+    asked = []
+    shop = Shop(partial(open_journal, rate_limits=asked.append), clock)
+    step = shop.step("charge", provider="bank", undo=Undo(shop.request("refund"), provider=provider))
+    cancel_after(shop, step)
+    asked.clear()
+
+    shop.release(step, approval()).work()
+
+    assert (asked, shop.done) == ([expected], ["refund"])
 
 
 def test_undo_sees_the_later_results_and_every_answer(shop):
