@@ -27,7 +27,7 @@ from tests.support.releases import SCHEMA
 from tests.support.restores import Placed, Shop
 from tests.support.usernames import CASE_SENSITIVE, Registered, check_taken, lowercasing, register
 
-REFUSAL = "found format 7. This version cannot read or migrate an older format. Open it with the version that wrote it"
+REFUSAL = "found format 7. Migrate it first"
 HEADER_KEY = b"\x01journal"
 
 
@@ -101,7 +101,7 @@ def test_schema_whose_header_has_no_format_is_refused(postgres_url: str) -> None
     journal.open(postgres_url, create=True).close()
     sql(postgres_url, "ALTER TABLE header DROP format_version, DROP level")
 
-    with pytest.raises(UnsupportedFormatError, match=r"found format 3\. This version cannot read"):
+    with pytest.raises(UnsupportedFormatError, match=r"found format 3\. Migrate it first"):
         journal.open(postgres_url)
 
 
