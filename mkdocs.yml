@@ -6,6 +6,7 @@ docs_dir: docs
 strict: true
 exclude_docs: |
   /*.py
+  /convert/
   __pycache__/
 theme:
   name: material
