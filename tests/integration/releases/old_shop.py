@@ -1,4 +1,4 @@
-"""The program of `test_old_formats.py`. It imports nothing from the tests, because old commits run it too.
+"""A program of `test_old_formats.py`. It imports nothing from the tests, because old commits run it too.
 
 Usage: python old_shop.py start|finish LOCATION LEDGER
 
@@ -31,8 +31,10 @@ all_charging = threading.Barrier(len(STREAMS), action=lambda: os.kill(os.getpid(
 def charge(order):
     dies = action == "start" and order.endswith("-3")
     if not (dies and order.startswith("unsent")):
+        # Formats 1 and 2 left the choice of an idempotency key to the application.
+        key = journal.current_attempt().idempotency_key if hasattr(journal, "current_attempt") else order
         with ledger.open("a") as file:
-            file.write(f"{order} {journal.current_attempt().idempotency_key}\n")
+            file.write(f"{order} {key}\n")
     if dies:
         all_charging.wait()
     return f"receipt of {order}"
@@ -91,5 +93,8 @@ def finish(j):
     print(json.dumps(report))
 
 
-with journal.open(location) as opened:
+# If the charges had a grace period, `finish` would have to wait for it.
+has_grace = action == "start" and journal.open.__kwdefaults__.get("grace")
+without_grace = {"grace": 0} if has_grace else {}
+with journal.open(location, **without_grace) as opened:
     {"start": start, "finish": finish}[action](opened)
