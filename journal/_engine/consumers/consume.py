@@ -28,9 +28,11 @@ if TYPE_CHECKING:
 _KIND: Final = "consume"
 
 
-def create_cursor(ctx: Context, hooks: Hooks, name: str, start: Start) -> Steps[None]:
-    """Create a consumer's cursor without starting the consumer, unless it exists."""
+def create_cursor(ctx: Context, hooks: Hooks, name: str, start: Start | int) -> Steps[None]:
+    """Create a consumer's cursor without starting the consumer, unless it exists. A number is its position."""
     cursor = OwnedCursor(ctx, hooks.schema, name, None, Control(), kind=_KIND)
+    if isinstance(start, int):
+        return cursor.create(start)
     return EffectRounds(ctx, hooks, cursor, WalkOptions(intents=lambda _: []), start).create_cursor()
 
 
