@@ -153,6 +153,7 @@ def test_worker_resends_a_step_that_run_has_passed_with_the_consent_of_an_operat
 
 def test_waits_for_callers_leave_workers_for_other_sagas(new_journal_location, monkeypatch):
     monkeypatch.setattr("journal.sagas.callers._CHECK_SECONDS", NEVER_SECONDS)
+    monkeypatch.setattr("journal.sagas.callers._PATIENCE_SECONDS", NEVER_SECONDS)
     failed = set()
 
     def charge(order):
