@@ -393,10 +393,16 @@ def test_next_file_runs_although_an_old_row_was_copied_into_its_place(payouts):
     assert payouts.left(sheet(*"ghcjkl")) == {}
 
 
-def test_new_row_without_any_data_may_take_the_place_of_another(sync):
-    sync.run({"a": {"note": "first"}, "b": {}})
+@pytest.mark.parametrize("blank", [{}, {"note": None}])
+def test_new_row_without_any_data_may_take_the_place_of_another(sync, blank):
+    sync.run({"a": {"note": "first"}, "b": blank})
 
-    assert sync.left({"a": {"note": "first"}, "c": {}}) == {}
+    assert sync.left({"a": {"note": "first"}, "c": blank}) == {}
+
+
+def test_removed_row_may_return_in_the_place_of_another(sync):
+    for rows in ({"c": 2}, {"c": None}, {"a": 1, "b": 2}, {"a": 1, "c": 2}):
+        assert sync.left(rows) == {}
 
 
 def test_row_of_an_earlier_file_is_no_neighbour_although_no_effect_came_in_between(sync):

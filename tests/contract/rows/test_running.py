@@ -1,6 +1,7 @@
 """Running a list: what `intents` gets, how often each key runs, and the options of the call."""
 
 import asyncio
+import shutil
 import threading
 import time
 
@@ -133,6 +134,27 @@ def test_list_runs_in_memory_where_no_secret_is_stored():
         assert j.result("a") == 1
 
 
+def versions_in(path, *values):
+    """Give a row each of the values in turn, and return its versions."""
+    seen = []
+    with journal.open(path, create=True) as j:
+        for value in values:
+            j.run_rows("list", {"a": value}, intents=lambda row: seen.append(row.version) or [])
+    return seen
+
+
+@pytest.mark.slow
+def test_same_edits_get_the_same_versions_in_a_copy_but_not_in_another_journal(tmp_path):
+    original, copy, other = (tmp_path / name for name in ("original", "copy", "other"))
+    versions_in(original, 1)
+    (shutil.copytree if original.is_dir() else shutil.copy)(original, copy)
+
+    versions = versions_in(original, 2, 3)
+
+    assert versions_in(copy, 2, 3) == versions
+    assert set(versions_in(other, 1, 2, 3)).isdisjoint(versions)
+
+
 def test_concurrency_runs_that_many_rows_at_once(path):
     barrier = threading.Barrier(3, timeout=TIMEOUT_SECONDS)
 
@@ -233,3 +255,22 @@ def test_error_in_on_progress_is_raised_and_the_next_run_continues(payouts):
 
     assert payouts.left(file_of("abc")) == {}
     assert payouts.requests == [(action, each) for each in "abc" for action in ("pay", "mail")]
+
+
+def test_progress_does_not_count_the_turn_of_an_outdated_version(sync):
+    sync.fail({"a": 1}, "before", ("push", "a"))
+    pushed = []
+
+    sync.run({"a": 2}, on_progress=lambda *_: pushed.append(list(sync.pushed)))
+
+    assert pushed[-1] == [("a", 2)]
+
+
+@pytest.mark.slow
+def test_progress_does_not_count_a_row_that_waits_for_its_rate_limit(payouts):
+    payouts.reopen(rate_limits={"bank": 0.001})
+    ahead = []
+
+    payouts.run(file_of("abc"), timeout=0.2, on_progress=lambda done, _: ahead.append(done - len(payouts.paid)))
+
+    assert set(ahead) == {0}
