@@ -62,6 +62,7 @@ def test_log_of_pruned_effects_matches_and_the_journal_exports(tmp_path: Path) -
         assert run(*command, path).exit_code == 0
 
 
+@pytest.mark.slow
 def test_log_of_erased_events_and_effects_matches(tmp_path: Path) -> None:
     path, log = tmp_path / "journal", tmp_path / "log.jsonl"
     with journal.open(path, create=True, logger=json_logger(log)) as j:

@@ -71,6 +71,7 @@ def test_incident_with_four_causes_is_cleared_by_the_printed_commands(tmp_path: 
     shop.assert_cleared()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "cause,other", [("reset", "reset after sending"), ("HTTP 503", "HTTP 504"), ("code=20003", "code=21211")]
 )

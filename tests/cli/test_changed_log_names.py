@@ -38,6 +38,7 @@ def assert_ann_is_held(*options: object) -> None:
         j.append(ANN, "renewed", op_id="renewal")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_reset", [False, True])
 @pytest.mark.parametrize("old, new", [(ANN, "stdout"), ("ann@", "***@"), ("cancel-4242", "cancel-****")])
 def test_changed_name_is_refused_until_it_is_restored(live: Journal, old: str, new: str, is_reset: bool) -> None:

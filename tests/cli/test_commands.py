@@ -242,6 +242,7 @@ def test_control_characters_in_records_are_escaped(tmp_path: Path) -> None:
     assert run_json("log", tmp_path / "journal")[0]["op_id"] == hostile
 
 
+@pytest.mark.slow
 @pytest.mark.not_on("win32", reason="file names cannot contain control characters")
 def test_control_characters_in_arguments_are_escaped(tmp_path: Path) -> None:
     hostile = "\x1b[5m\n\x9b1A"

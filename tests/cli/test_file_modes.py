@@ -30,6 +30,7 @@ def modes(directory: Path) -> set[tuple[str, int]]:
     }
 
 
+@pytest.mark.slow
 def test_logs_and_copies_are_private(path: Path, output: Path) -> None:
     commands = [
         ("resolve", path, *RESOLVE, "--log", output / "log"),

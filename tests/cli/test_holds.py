@@ -47,6 +47,7 @@ def run_printed_commands() -> list[str]:
     return [command[0] for command in commands]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", NAMES)
 def test_lost_dismissal_is_repeated_at_the_current_position(live: Journal, name: str) -> None:
     paid: list[str] = []
@@ -66,6 +67,7 @@ def test_lost_dismissal_is_repeated_at_the_current_position(live: Journal, name:
     assert run("status", "copy").exit_code == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", NAMES)
 def test_lost_erasures_and_pause_are_repeated_with_the_printed_commands(live: Journal, name: str) -> None:
     live.append(name, "secret", op_id="1")
@@ -85,6 +87,7 @@ def test_lost_erasures_and_pause_are_repeated_with_the_printed_commands(live: Jo
     assert "secret" not in run("log", "copy", "--json").stdout
 
 
+@pytest.mark.slow
 def test_park_that_the_backup_has_is_not_suggested_again(live: Journal) -> None:
     live.recover("pay", intents=lambda _: [], start="end")
     event = live.append("bob", 1, op_id="1")
@@ -100,6 +103,7 @@ def test_park_that_the_backup_has_is_not_suggested_again(live: Journal) -> None:
     assert run_json("status", "copy")[0]["cursors"][0]["parked"] == []
 
 
+@pytest.mark.slow
 def test_status_advises_only_on_the_kinds_that_are_lost(live: Journal) -> None:
     live.store.backup("copy")
     live.append("changed", 1, op_id="1")

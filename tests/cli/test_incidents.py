@@ -80,6 +80,7 @@ def test_malformed_command_changes_nothing(invoices: Invoices, command: Command,
     assert list(invoices.j.store.log()) == before
 
 
+@pytest.mark.slow
 def test_known_duplicate_is_listed_until_it_is_acknowledged(invoices: Invoices, command: Command) -> None:
     key = shlex.quote(json.dumps(invoices.duplicate("a")))
     assert "An effect has happened twice" in command("status", 1).stdout
@@ -94,6 +95,7 @@ def test_known_duplicate_is_listed_until_it_is_acknowledged(invoices: Invoices, 
     assert "duplicate acknowledged: refunded" in command(f"show {key}").stdout
 
 
+@pytest.mark.slow
 def test_restore_is_confirmed_after_showing_what_it_affects(invoices: Invoices, tmp_path: Path) -> None:
     invoices.submit("a", "b")
     invoices.j.store.backup(copy := tmp_path / "copy")
@@ -114,6 +116,7 @@ def test_restore_is_confirmed_after_showing_what_it_affects(invoices: Invoices, 
     ]
 
 
+@pytest.mark.slow
 def test_long_lists_are_shortened_unless_full(invoices: Invoices, command: Command) -> None:
     invoices.fail(*(f"in-{number}" for number in range(12)))
 

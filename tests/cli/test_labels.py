@@ -28,6 +28,7 @@ def status_of(path):
     return " ".join(run("status", path, "--full").stdout.split())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "undo, on_undone, label",
     [

@@ -113,6 +113,7 @@ def contents(directory: Path) -> dict[str, bytes]:
 # A lost journal
 
 
+@pytest.mark.slow
 def test_lossless_restore_keeps_events_and_effects_and_needs_no_confirmation() -> None:
     sell("book")
     with journal.open(SHOP) as j:  # The journal has the setting, so the option is not needed.
@@ -328,6 +329,7 @@ def test_nightly_copy_of_the_mirror_at_its_old_path_is_not_trusted(loses_journal
         assert orders() == ["book", "pen", "ink"]
 
 
+@pytest.mark.slow
 def test_journal_from_an_old_backup_needs_a_new_mirror_which_then_protects_it() -> None:
     sell("monday")
     succeed("store", "backup", SHOP, "backup")
@@ -357,6 +359,7 @@ def stop_while_unmounted() -> None:
     replace(MIRROR, "unmounted")
 
 
+@pytest.mark.slow
 def test_stopped_mirror_stays_stopped_when_its_disk_returns(caplog: pytest.LogCaptureFixture) -> None:
     stop_while_unmounted()
 
@@ -458,6 +461,7 @@ def test_stopped_mirror_is_only_a_backup() -> None:
     assert status()["restore_unconfirmed"]
 
 
+@pytest.mark.slow
 def test_snapshot_from_a_time_when_the_mirror_was_stopped_is_refused() -> None:
     stop_while_unmounted()
     shutil.copytree(SHOP, "snapshot")

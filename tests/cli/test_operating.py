@@ -42,6 +42,7 @@ def test_uncertain_charges_are_found_and_resent_in_bulk(invoices: Invoices, comm
     assert "no uncertain effect matches" in command(resend, 1).stderr
 
 
+@pytest.mark.slow
 def test_prefix_records_unknown_outcomes_without_a_group(invoices: Invoices, command: Command) -> None:
     invoices.fail("in-1")
     invoices.fail("in-2", failure=OSError)
@@ -66,6 +67,7 @@ def test_plain_prefix_selects_tuple_keys_unless_a_string_key_has_it(invoices: In
     assert "only string keys are selected" in result.stderr
 
 
+@pytest.mark.slow
 def test_effect_is_selected_by_its_event_unless_that_has_several(invoices: Invoices, command: Command) -> None:
     invoices.submit("a")
     intents = [
@@ -109,6 +111,7 @@ def test_resolution_about_an_earlier_attempt_is_not_applied_to_a_resent_effect(
     assert invoices.charges == ["in-1"]
 
 
+@pytest.mark.slow
 def test_interactive_resolution_asks_about_each_effect(invoices: Invoices, command: Command) -> None:
     invoices.fail("a", "b", "c", "d")
 
@@ -119,6 +122,7 @@ def test_interactive_resolution_asks_about_each_effect(invoices: Invoices, comma
     assert [effect.record.key for effect in invoices.admin.attention()] == [("charge", "d")]
 
 
+@pytest.mark.slow
 def test_commands_log_their_changes_and_pass_the_audit(invoices: Invoices, command: Command, tmp_path: Path) -> None:
     log = tmp_path / "service.log"
     with contextlib.closing(Invoices(invoices.location, logger=json_logger(log))) as service:

@@ -17,6 +17,7 @@ def empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
+@pytest.mark.slow
 def test_every_lost_event_is_listed_and_no_lost_effect_is_repeated() -> None:
     with journal.open("live", create=True, logger=json_logger(Path("old.log"))) as j:
         j.store.backup("copy")

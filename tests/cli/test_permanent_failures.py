@@ -28,6 +28,7 @@ def test_true_decline_needs_no_operator(tmp_path: Path) -> None:
         assert (shop.admin.attention(), shop.requests, shop.shipped) == ([], 2, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("option, requests, shipped", [("--as-found", 2, 1), ("--not-performed", 3, 0)])
 def test_printed_resolution_settles_a_result_that_was_found_after_a_permanent_failure(
     tmp_path: Path, option: str, requests: int, shipped: int

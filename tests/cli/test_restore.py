@@ -214,6 +214,7 @@ def test_replayed_resend_of_a_stream_leaves_out_a_logged_success(live: Journal) 
     assert (change.events, change.left) == (0, 1)
 
 
+@pytest.mark.slow
 def test_status_says_that_a_failed_effect_has_succeeded_after_the_backup(live: Journal) -> None:
     attempt_payout(live, PermissionError())
     live.store.backup("copy")
@@ -300,6 +301,7 @@ def test_dry_run_lists_a_pause_until_it_is_repeated(live: Journal) -> None:
     assert losses("consumer") == [("pause", "lost")]
 
 
+@pytest.mark.slow
 def test_dry_run_leaves_out_repeated_requests(live: Journal) -> None:
     live.store.backup("copy")
     live.append("orders", 1, op_id="first")
@@ -358,6 +360,7 @@ def test_dry_run_lists_only_the_parks_that_were_lost(live: Journal) -> None:
     assert lost == [("dismiss", "mailer", "1"), ("park", "mailer", "2")]
 
 
+@pytest.mark.slow
 def test_dry_run_lists_the_positions_that_the_logs_lack(live: Journal) -> None:
     live.store.backup("copy")
     for number in range(6):
@@ -388,6 +391,7 @@ def test_confirmation_without_logs_needs_the_option_and_states_the_risk() -> Non
     assert "no logs were given" not in run(*CONFIRM, "--trust-lookups").output
 
 
+@pytest.mark.slow
 def test_added_file_is_not_taken_for_all_the_logs(live: Journal) -> None:
     live.store.backup("copy")
     for number in range(3):
@@ -425,6 +429,7 @@ def test_dry_run_counts_the_holds_and_ignores_the_jump_of_an_earlier_restore() -
     assert "these logs would hold: 1." in run(*CONFIRM, "--dry-run", "--logs", LOG).stdout
 
 
+@pytest.mark.slow
 def test_status_lists_the_effects_that_are_missing_since_the_restore(live: Journal) -> None:
     live.store.backup("copy")
     keys = {
@@ -565,6 +570,7 @@ def test_hostile_line_is_read_in_linear_time(live: Journal, intent: str, text: s
     assert (result.exit_code, "line 2 of old.log" in result.stderr, is_confirmed()) == (2, True, False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("live", ["text"], indirect=True)
 @pytest.mark.parametrize("wrappers, is_read", [(10, True), (200, False)])
 def test_long_line_is_read_only_within_a_bounded_number_of_wrappers(intent: str, wrappers: int, is_read: bool) -> None:
@@ -596,6 +602,7 @@ def test_logs_without_info_lines_confirm_nothing(intent: str) -> None:
     assert (result.exit_code, "no info lines" in result.stderr, is_confirmed()) == (2, True, False)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("intent")
 def test_logs_from_after_the_restore_confirm_nothing_without_the_old_ones() -> None:
     new_log = Path("new.log")
@@ -638,6 +645,7 @@ def test_line_quoted_in_an_id_names_no_effect(live: Journal, intent: str) -> Non
     assert isinstance(call("forged"), journal.Accepted)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("intent")
 def test_later_calls_add_logs_and_change_the_window() -> None:
     Path("old.gz").write_bytes(gzip.compress(LOG.read_bytes()))

@@ -62,6 +62,7 @@ def test_unknown_command_never_suggests_a_destructive_one() -> None:
     assert "erase" not in result.stderr
 
 
+@pytest.mark.slow
 def test_help_lists_pause_and_resume_among_the_actions() -> None:
     text = run("--help").stdout
 

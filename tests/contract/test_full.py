@@ -76,6 +76,7 @@ def fill(j: Journal) -> int:
     return count
 
 
+@pytest.mark.slow
 def test_map_grows_until_max_size(small: Journal) -> None:
     count = fill(small)
 
@@ -120,6 +121,7 @@ def test_open_effects_of_a_full_journal_can_be_settled(small: Journal) -> None:
     assert small.unfinished() == []
 
 
+@pytest.mark.slow
 def test_full_journal_can_be_read_and_reopened(open_journal: Callable[..., Journal], small: Journal) -> None:
     accept(small, "k", "m-1")
     count = fill(small)

@@ -34,6 +34,7 @@ def test_iterator_does_not_end_quietly_after_an_error(path: Path) -> None:
                 next(items)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "query",
     [

@@ -108,6 +108,7 @@ def test_outcome_is_stored_when_an_operator_stops_the_mirror(j: Journal, mirror:
     wait_until(lambda: phases(j, "mail") == ["intent", "accepted"])
 
 
+@pytest.mark.slow
 def test_repeated_call_gets_the_kept_outcome_and_logs_pass_the_audit(
     open_journal: Open, mirror: Volume, path: Path, tmp_path: Path
 ) -> None:

@@ -99,6 +99,7 @@ def test_other_async_library_gets_a_clear_error() -> None:
         next(journal.open_async(":memory:").__await__())
 
 
+@pytest.mark.slow
 def test_engine_does_not_inspect_frames() -> None:
     """Listing the frames of threads can deadlock with garbage collection on CPython 3.11."""
     sources = Path(journal.__file__).parent.glob("_*/**/*.py")

@@ -269,6 +269,7 @@ def test_retries_of_many_dead_groups_stay_limited_while_new_events_succeed() -> 
     assert list(retries.values()) == [9, 5, 5, 5, 5]  # The breaker is reset once in each pause.
 
 
+@pytest.mark.slow
 def test_total_outage_stops_at_the_in_doubt_limit_and_keeps_its_retries_slow() -> None:
     consumer = Consumer(16)
     attempts: Counter[int] = Counter()

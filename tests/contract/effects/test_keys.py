@@ -70,6 +70,7 @@ DISTINCT: list[Key] = [
 ]
 
 
+@pytest.mark.slow
 def test_similar_effect_keys_do_not_collide(j: Journal) -> None:
     for index, key in enumerate(DISTINCT):
         assert accept(j, key, index) == Accepted(index, "run")

@@ -217,6 +217,7 @@ def test_guarantee_is_fixed_while_an_attempt_is_in_doubt(j: Journal) -> None:
     assert (run.count, j.head()) == (0, head)
 
 
+@pytest.mark.slow
 def test_huge_or_unprintable_exception_is_recorded(j: Journal) -> None:
 
     class UnprintableError(Exception):

@@ -118,6 +118,7 @@ def test_hook_exception_affects_only_its_own_task(path: Path, raised: type[BaseE
     assert run_async(main()) == [7]
 
 
+@pytest.mark.slow
 def test_concurrent_appends_apply_each_operation_once(path: Path) -> None:
     applied: list[int] = []
 

@@ -187,6 +187,7 @@ def test_unknown_mode_is_rejected(deploy: Deploy) -> None:
         deploy(Sold, check_types=False)
 
 
+@pytest.mark.slow
 def test_old_release_with_other_defaults_does_not_become_the_newest(deploy: Deploy) -> None:
     deploy(struct("Sold", host=(str, "first")), {})
     deploy(struct("Sold", host=(str, "first"), discount=OPTIONAL))

@@ -222,6 +222,7 @@ def test_search_continues_after_compacted_events(open_journal: Open) -> None:
     refusal(open_journal, "read as Withdrawn", events=Noted | Withdrawn)
 
 
+@pytest.mark.slow
 def test_release_starts_if_the_search_gives_up(open_journal: Open, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("journal._engine.evolution.review._SEARCH_PAGES_MAX", 1)
     store(open_journal, *[Deposited(cents=5)] * 300)

@@ -149,6 +149,7 @@ def test_past_state_and_deep_check_ignore_the_snapshot_of_other_code(deploy: Dep
     assert list(j.store.verify(deep=True)) == []
 
 
+@pytest.mark.slow
 def test_edit_costs_each_process_one_replay_until_the_next_append(deploy: Deploy) -> None:
     count = 1_000
     fill(deploy(ONE)[0], count)

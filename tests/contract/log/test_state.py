@@ -382,6 +382,7 @@ def test_changed_default_does_not_alter_compacted_state(open_journal: Open) -> N
     assert [(each.n, each.currency) for each in j.load("s").state] == [(1, "EUR"), (2, "EUR")]
 
 
+@pytest.mark.slow
 @pytest.mark.lmdb
 def test_state_is_correct_after_map_growth(open_journal: Open) -> None:
     reducer = Reducer(list, lambda state, operation: [*state, operation["n"] * 100_000], list[str], snapshot_every=1)
@@ -564,6 +565,7 @@ def test_apply_exception_during_replay_has_position(open_journal: Open) -> None:
     assert len(list(j.read())) == 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "state, detail",
     [
@@ -633,6 +635,7 @@ def test_base_exception_from_hook_propagates(open_journal: Open, hook: str, erro
     assert [c.op_id for c in j.read()] == ["1", "2"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("raised", [SystemExit, KeyboardInterrupt, Stop, ValueError])
 def test_hook_exception_does_not_fail_concurrent_appends(open_journal: Open, raised: type[BaseException]) -> None:
 

@@ -27,6 +27,7 @@ def store_unchecked(open_journal: Open, *events: Any) -> None:
         store(without_reducer, *events)
 
 
+@pytest.mark.slow
 def test_rebuild_without_copies_encodes_the_state_once(open_journal: Open) -> None:
     copies: Counter[int] = Counter()
 

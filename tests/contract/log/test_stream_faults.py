@@ -334,6 +334,7 @@ def test_evicted_epoch_is_read_again(j: Journal, monkeypatch: pytest.MonkeyPatch
     assert [(result.epoch, result.repeated) for result in results] == [(2, False), (2, False), (2, True)]
 
 
+@pytest.mark.slow
 def test_long_keys_with_common_prefix_stay_sorted_across_pages(j: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("journal._base.storage.PAGE_RECORDS", 2)
     keys = sorted(["a", "z", *("x" * length + end for length in (477, 478, 479, 600) for end in ("", *"abcde"))])

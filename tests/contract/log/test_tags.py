@@ -167,6 +167,7 @@ class TestAppends:
 
 @pytest.mark.usefixtures("small_pages")
 class TestReads:
+    @pytest.mark.slow
     @pytest.mark.parametrize("source", ["appended", "built", "scanned", "partly scanned"])
     def test_read_equals_a_filter_over_all_events(self, open_posts: Open, source: str) -> None:
         def fill(j: Journal) -> None:

@@ -71,6 +71,7 @@ def old(j: Journal, clock: Clock) -> Committed:
 # What is deleted
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stem", ["", "x" * 250], ids=["short", "long"])
 @both_apis
 def test_old_event_goes_with_its_id_effects_and_steps(j: Journal, clock: Clock, stem: str) -> None:
@@ -356,6 +357,7 @@ def test_duplicate_keeps_its_event_until_it_is_acknowledged(j: Journal, clock: C
 # Reports
 
 
+@pytest.mark.slow
 @both_apis
 def test_kept_is_bounded_and_kept_streams_cause_a_warning(open_journal: Open, clock: Clock) -> None:
     j = open_journal(logger=(logger := RecordingLogger()))

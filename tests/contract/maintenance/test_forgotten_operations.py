@@ -57,6 +57,7 @@ def output_of(*arguments: object) -> str:
     return result.output
 
 
+@pytest.mark.slow
 def test_logs_match(shop: Shop, path: Path, tmp_path: Path) -> None:
     shop.check(shop.journal)
     shop.journal.close()

@@ -106,6 +106,7 @@ def test_lookup_after_a_restore_records_nothing_for_a_forgotten_event(
     assert list(copy.effects()) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stream", [None, "user-1"])
 def test_slow_read_raises(j: Journal, clock: Clock, stream: str | None) -> None:
     add_handled(j, 300)
@@ -117,6 +118,7 @@ def test_slow_read_raises(j: Journal, clock: Clock, stream: str | None) -> None:
         list(events)
 
 
+@pytest.mark.slow
 def test_slow_backward_read_raises(j: Journal, clock: Clock) -> None:
     add_handled(j, 300)
     events = j.read("user-1", backwards=True)

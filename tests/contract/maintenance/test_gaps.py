@@ -42,6 +42,7 @@ def restore(original: Journal, open_journal: Open, path: Path, tmp_path: Path) -
     return restore_and_open
 
 
+@pytest.mark.slow
 def test_lost_cursor_skips_nothing_and_valid_cursor_is_accepted(original: Journal, restore: Open) -> None:
     settled = original.recover(0, intents=lambda _: [])
     j = restore()
@@ -85,6 +86,7 @@ def test_consumer_handles_the_new_events_after_each_restore(restore: Open, path:
     assert sent == ["first", "second"]
 
 
+@pytest.mark.slow
 def test_gap_survives_pruning_reindexing_and_another_restore(restore: Open, tmp_path: Path) -> None:
     first = restore(tmp_path / "first")
     first.step("before the gap", lambda: 1)

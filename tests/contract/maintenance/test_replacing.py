@@ -80,6 +80,7 @@ def test_running_effect_records_outcome_after_replacement(j: Journal, replace_fi
     assert phases(j, "k") == ["intent", "accepted"]
 
 
+@pytest.mark.slow
 def test_concurrent_calls_succeed_during_replacement(j: Journal, replace_file: Callable[[Journal], Any]) -> None:
     finished = threading.Event()
 

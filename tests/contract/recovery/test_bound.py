@@ -92,6 +92,7 @@ def test_resend_starts_at_the_bound_if_an_event_in_doubt_waits_for_it(bank: Bank
         bank.wait_for(last)
 
 
+@pytest.mark.slow
 def test_events_in_doubt_are_reached_after_their_groups_were_merged(bank: Bank) -> None:
     with bank.consumer(concurrency=4):
         bank.append("eve charge", NotPerformed("frozen"))
@@ -106,6 +107,7 @@ def test_events_in_doubt_are_reached_after_their_groups_were_merged(bank: Bank) 
     assert bank.sent[-3:] == ["eve charge", "eve refund", "fay charge"]
 
 
+@pytest.mark.slow
 def test_other_resends_wait_at_the_bound(bank: Bank) -> None:
     with bank.consumer():
         bank.wait_for(bank.append("eve deposit", DeclinedError()))
@@ -118,6 +120,7 @@ def test_other_resends_wait_at_the_bound(bank: Bank) -> None:
     assert "eve deposit" not in bank.sent
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", ["interrupted", "uncertain", "not performed"])
 def test_retry_that_was_marked_as_failed_counts_if_it_is_in_doubt(bank: Bank, state: str) -> None:
     positions = [bank.append(f"{customer} charge", NotPerformed("frozen")) for customer in CUSTOMERS]

@@ -231,6 +231,7 @@ def test_changed_batch_stops_and_the_advice_pays_everyone_once(payroll: Payroll,
     assert sorted(payroll.paid) == sorted({"bob", "cy", *names})
 
 
+@pytest.mark.slow
 def test_longer_batch_stops_in_each_stream_that_the_logs_lack(payroll: Payroll) -> None:
     payroll.j.execute(pay_separately, ["bob"], key="may#1")
     payroll.lose_disk()
@@ -323,6 +324,7 @@ def test_request_from_before_the_effect_was_cleared_does_not_count(payroll: Payr
     assert outcome == journal.Accepted("ann", "reconcile")
 
 
+@pytest.mark.slow
 def test_equal_repeats_finish_with_another_actor_metadata_and_spelling_after_each_restore(payroll: Payroll) -> None:
     payroll.has_request = True
     payroll.j.execute(pay, ["bob", "cy"], key="may", actor="first")

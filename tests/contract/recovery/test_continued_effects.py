@@ -53,6 +53,7 @@ def short_log_end(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("journal._ops.reports.runs._SEARCH_PAGE_RECORDS", 16)
 
 
+@pytest.mark.slow
 def test_continued_effects_are_a_warning_at_any_number_and_age(j: Journal, clock: Clock) -> None:
     send_texts(j, *["sent", "lost"] * 12)
     clock.advance(365 * DAY)
@@ -149,6 +150,7 @@ def test_continued_effect_stays_a_warning_after_its_stream_is_erased(j: Journal)
 # Ten in a row
 
 
+@pytest.mark.slow
 def test_tenth_continued_effect_in_a_row_needs_an_operator_until_a_success(j: Journal) -> None:
     send_texts(j, *["lost"] * 9)
     assert not status(j).needs_operator
@@ -200,6 +202,7 @@ def test_continued_effects_count_with_many_other_events_between_them(
     assert status(j).failed_in_a_row == failing
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("short_log_end")
 def test_success_ends_a_run_that_is_recorded_only_afterwards(j: Journal) -> None:
     def timed_out(event: Committed) -> list[Intent]:

@@ -83,6 +83,7 @@ def test_cursor_does_not_pass_an_effect_that_is_orphaned_during_the_last_one(pay
     assert payroll.j.cursor("wages") < payroll.positions["ann 1"]
 
 
+@pytest.mark.slow
 @pytest.mark.lmdb
 def test_lone_events_of_several_workers_take_no_commit_for_the_cursor(
     payroll: Payroll, shared: set[int], monkeypatch: pytest.MonkeyPatch

@@ -534,6 +534,7 @@ def test_lost_refusal_is_stored_again_without_asking_the_command(restored: Resto
     assert (restored.stock, [event.data for event in restored.j.read("log")]) == ([], ["sorry"])
 
 
+@pytest.mark.slow
 def test_lost_success_that_is_refused_now_stops_instead_of_refunding(restored: RestoredShop) -> None:
     restored.set_stock("sold out")
     restored.back_up()

@@ -35,6 +35,7 @@ def failures(log):
     return [(line.values["attempt"], line.event == "consumer_stuck") for line in lines]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("concurrency", [1, 4])
 @pytest.mark.parametrize("ending", ["reserved", Declined()], ids=["accepted", "handled"])
 @pytest.mark.parametrize("culprit", ["effect", "intents"])

@@ -301,6 +301,7 @@ def test_event_does_not_inherit_the_period_of_a_shared_key(badges: Badges) -> No
     assert (badges.stop_reason(), badges.sent) == (None, ["grant"] * 7)
 
 
+@pytest.mark.slow
 def test_events_that_take_turns_at_a_shared_key_still_give_up(badges: Badges) -> None:
     badges.options = {**FOR_THREE_DAYS, "key": "account"}
     badges.trouble = "down"
@@ -525,6 +526,7 @@ def test_many_unwanted_effects_in_a_row_are_a_warning(badges: Badges, count: int
     assert (status.unwanted_in_a_row, status.failed_in_a_row, status.needs_operator) == (warned, [], False)
 
 
+@pytest.mark.slow
 def test_outage_stays_an_alarm_while_deadlines_end_its_effects(badges: Badges) -> None:
     badges.trouble = "down"
     for number in range(1, 11):

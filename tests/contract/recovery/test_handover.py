@@ -134,6 +134,7 @@ def test_new_release_that_is_stuck_backs_off_although_an_old_one_takes_over(rele
             assert len(new_errors.calls) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.postgres
 @with_one_or_several_workers
 def test_cursor_is_handed_over_if_an_effect_reads_a_later_event_of_a_new_type(releases: Open, concurrency: int) -> None:
@@ -169,6 +170,7 @@ def test_error_about_an_event_that_the_owner_can_decode_is_an_ordinary_failure(
         assert "older code" not in (status_of(j).advice or "")
 
 
+@pytest.mark.slow
 @pytest.mark.postgres
 def test_new_release_fires_a_timer_as_soon_as_an_old_one_has_failed_at_it(
     releases: Open, monkeypatch: pytest.MonkeyPatch
@@ -208,6 +210,7 @@ def has_asked(j: Journal) -> bool:
     return row is not None and row.successor != 0
 
 
+@pytest.mark.slow
 @pytest.mark.postgres
 def test_owner_finishes_its_running_effects_first(busy_old_owner: tuple[Journal, BlockingStub]) -> None:
     new, slow_send = busy_old_owner
@@ -223,6 +226,7 @@ def test_owner_finishes_its_running_effects_first(busy_old_owner: tuple[Journal,
     assert not new.unfinished()
 
 
+@pytest.mark.slow
 @pytest.mark.postgres
 def test_owner_carries_on_if_the_standby_stops_before_the_handover(
     busy_old_owner: tuple[Journal, BlockingStub],

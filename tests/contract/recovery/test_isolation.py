@@ -26,6 +26,7 @@ def employer(event: Committed) -> str:
     return event.stream
 
 
+@pytest.mark.slow
 def test_stream_that_always_fails_leaves_the_others_running(payroll: Payroll) -> None:
     payroll.freeze("ann")
     wages = [f"{name} {number}" for number in range(20) for name in ("ann", "bob", "cat", "dan", "eve")]
@@ -275,6 +276,7 @@ def with_mails_between(payroll: Payroll, charges: int, **options: Any) -> Iterat
         yield
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{"idempotent": 23 * HOUR}, {}], ids=["key that expires", "no key"])
 def test_no_event_starts_that_could_leave_too_many_in_doubt(payroll: Payroll, options: dict[str, Any]) -> None:
     payroll.options = options
@@ -377,6 +379,7 @@ def test_one_more_failure_beside_many_old_ones_pauses_no_stream(
         payroll.wait_for("mail 6")
 
 
+@pytest.mark.slow
 def test_restart_behind_many_failures_sends_only_a_few(payroll: Payroll, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("journal._engine.consumers.concurrent.policy.RETRY_DEFAULT", Retry(initial=HOUR))
     payroll.options = {"idempotent": "forever"}
@@ -390,6 +393,7 @@ def test_restart_behind_many_failures_sends_only_a_few(payroll: Payroll, monkeyp
     assert payroll.calls == ["card0 1", "card9 1", "card1 1"]  # Every second retry is the newest event's.
 
 
+@pytest.mark.slow
 def test_only_the_oldest_stuck_event_repeats_its_log_line(payroll: Payroll) -> None:
     payroll.freeze("ann", "bob")
     payroll.add("ann 1", "bob 1")

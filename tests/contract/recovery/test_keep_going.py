@@ -223,6 +223,7 @@ def test_paused_cursor_runs_nothing_and_lists_its_events(script: Script) -> None
 # What needs an operator
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("provider", [None, "bank"])
 def test_deferred_row_keeps_its_count_and_needs_an_operator_at_the_tenth_call(script: Script, provider: str) -> None:
     script.add(1)

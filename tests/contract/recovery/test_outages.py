@@ -36,6 +36,7 @@ def serve_healthy_passengers(airline: Airline) -> None:
     assert airline.done["seats"] == healthy
 
 
+@pytest.mark.slow
 def test_provider_whose_second_call_fails_does_not_stop_the_others(airline: Airline) -> None:
     airline.options["charges"] = airline.options["customers"] = {"provider": "bank"}
     airline.troubles["charges"] = DOWN
@@ -48,6 +49,7 @@ def test_provider_whose_second_call_fails_does_not_stop_the_others(airline: Airl
     assert 2 <= len(airline.attempts["charges"]) <= 4
 
 
+@pytest.mark.slow
 def test_twenty_dead_providers_do_not_stop_a_healthy_one(airline: Airline) -> None:
     dead = passengers(20, "bank")
     airline.troubles |= dict.fromkeys(dead, REFUSING)
@@ -59,6 +61,7 @@ def test_twenty_dead_providers_do_not_stop_a_healthy_one(airline: Airline) -> No
         serve_healthy_passengers(airline)
 
 
+@pytest.mark.slow
 def test_retry_after_of_one_provider_does_not_pause_another(airline: Airline) -> None:
     airline.troubles["payments"] = raising(RetryAfter(HOUR))
     airline.book(*passengers(10), steps=["payments"])

@@ -167,6 +167,7 @@ def test_second_erasure_of_a_stream_stops_its_new_event(j, other, release, sent)
     assert sent == []
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("small_pages")
 def test_event_that_is_read_between_the_batches_of_its_erasure_starts_nothing(j, other, release, sent):
     j.append_all("ann", [(name, "ann@example.com") for name in NAMES])

@@ -50,6 +50,7 @@ def test_cancelled_backlog_does_not_use_up_the_permits():
 # Spacing
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("concurrency", [1, 4])
 def test_consumer_spaces_requests_evenly_even_after_a_quiet_period(concurrency):
     traffic = limited(10)
@@ -112,6 +113,7 @@ def test_effects_of_one_event_each_need_a_permit():
     assert gaps(texts.sent_at) == spaced([1, 1])
 
 
+@pytest.mark.slow
 def test_consumers_of_one_handle_share_the_limit():
     texts = Texts()
 
@@ -231,6 +233,7 @@ def test_mails_behind_a_backlog_of_limited_texts_go_out_at_once():
     assert [call.order for call in traffic.calls["sms"]] == list(range(250))
 
 
+@pytest.mark.slow
 def test_retry_after_of_one_recipient_delays_nobody_else():
     traffic = limited(10)
     traffic.replies["sms"] = lambda call: Reply(0.02, lambda _: RetryAfter(3600)) if call.order == 3 else QUICK

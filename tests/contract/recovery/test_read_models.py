@@ -105,6 +105,7 @@ def test_each_event_counts_once_across_restarts_and_rebuilds(j: Journal, shop: S
         assert shop.rows() == list(range(8))
 
 
+@pytest.mark.slow
 def test_restart_with_the_same_version_keeps_the_rows(j: Journal, shop: Shop) -> None:
     shop.sell(j, 1)
     catch_up(shop.model(), j)
@@ -127,6 +128,7 @@ def test_reset_can_be_a_function(j: Journal, shop: Shop) -> None:
 # Failures
 
 
+@pytest.mark.slow
 def test_failure_is_reported_at_its_commit_and_a_fix_catches_up(j: Journal, shop: Shop, clock: Clock) -> None:
     before = shop.sell(j, 1, 2)
     clock.advance()
@@ -176,6 +178,7 @@ def test_error_after_the_commit_does_not_repeat_the_page(j: Journal, shop: Shop)
     assert shop.rows() == [1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "statements", ["COMMIT", "COMMIT; BEGIN", "ROLLBACK", "ROLLBACK; INSERT INTO sales VALUES (1); COMMIT; BEGIN"]
 )
@@ -290,6 +293,7 @@ def test_lower_version_stands_by_and_raises_the_alarm_until_a_rebuild(
     assert shop.rows() == [1, 2]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("small_pages")
 @pytest.mark.parametrize("cause", ["rebuild", "version", "no-checkpoint"])
 def test_reset_deletes_nothing_if_an_event_is_unreadable(open_journal: Open, shop: Shop, cause: str) -> None:
@@ -487,6 +491,7 @@ def forget_webhooks(j: Journal, clock: Clock, *, with_streams: bool = False) -> 
         )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("deletion", ["compact", "forget", "forget with streams"])
 def test_model_is_added_and_rebuilt_past_deleted_events(j: Journal, shop: Shop, clock: Clock, deletion: str) -> None:
     shop.sell(j, 97, stream="webhook-1")
@@ -599,6 +604,7 @@ def test_deleted_cursor_returns_unless_its_events_are_gone(j: Journal, shop: Sho
 # Restores
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [1, 2])
 def test_tables_with_events_that_a_restore_lost_are_kept_until_a_rebuild(
     j: Journal, open_journal: Open, shop: Shop, tmp_path: Path, version: int
@@ -784,6 +790,7 @@ def test_cursor_of_a_projection_is_taken_over_only_once_that_has_stopped(j: Jour
     assert shop.rows() == [1]
 
 
+@pytest.mark.slow
 def test_rename_stops_the_old_name_but_not_the_models_of_other_tables(j: Journal, shop: Shop) -> None:
     visits = shop.model(lambda db, event: None, "visits", reset=["CREATE TABLE visits (id)"])
     with running(shop.model(), j), running(visits, j), running(shop.model(name="turnover"), j):

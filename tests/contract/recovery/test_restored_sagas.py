@@ -55,6 +55,7 @@ def agency(open_journal: Callable[..., Journal], tmp_path: Path, path: Any) -> L
     return LoggingAgency(open_journal, tmp_path, path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("idempotent", [False, "forever"])
 @pytest.mark.parametrize("backed_up_error", [None, TimeoutError, NotPerformed])
 def test_handled_failure_is_recorded_again_without_asking_the_provider(
@@ -97,6 +98,7 @@ def test_log_decides_whether_a_failure_was_handled(
     assert (agency.requests, agency.handled) == ([], [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_cleared", [False, True])
 def test_handled_failure_stays_final_if_the_backup_has_it_as_uncertain(agency: LoggingAgency, is_cleared: bool) -> None:
     agency.only_charge()
@@ -132,6 +134,7 @@ def test_failed_compensation_raises_the_alarm_again(agency: LoggingAgency) -> No
     assert [each.record.reason for each in agency.admin.attention()] == ["compensation-failed"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_open_in_backup", [False, True])
 def test_cancelled_booking_is_not_booked_again(agency: LoggingAgency, is_open_in_backup: bool) -> None:
     if is_open_in_backup:
@@ -148,6 +151,7 @@ def test_cancelled_booking_is_not_booked_again(agency: LoggingAgency, is_open_in
     assert (agency.stop_reason(), agency.requests) == (None, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_open_in_backup", [False, True])
 def test_operator_can_let_a_denied_success_run_again(agency: LoggingAgency, is_open_in_backup: bool) -> None:
     if is_open_in_backup:

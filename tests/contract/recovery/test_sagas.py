@@ -453,6 +453,7 @@ def test_new_handler_leaves_an_old_dismissed_failure_in_doubt_alone(agency: Agen
 # Alarms
 
 
+@pytest.mark.slow
 def test_ten_handled_failures_in_a_row_raise_the_alarm_until_a_success(agency: Agency) -> None:
     for number in range(2, 11):
         agency.recover()

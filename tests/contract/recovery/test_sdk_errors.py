@@ -197,6 +197,7 @@ def test_throttled_tenants_do_not_stop_the_healthy_ones(payroll: Payroll, thrott
         payroll.wait_for("healthy 1")
 
 
+@pytest.mark.slow
 def test_brief_outage_does_not_make_throttled_tenants_count_for_the_in_doubt_limit(payroll: Payroll) -> None:
     payroll.options = {"idempotent": KEYS, "reconcile": "repeat"}
     payroll.freeze(*TENANTS, error=RetryAfter(HOUR))

@@ -6,6 +6,7 @@ from tests.contract.recovery.payroll import Payroll
 from tests.support.threads import wait_until
 
 
+@pytest.mark.slow
 def test_resend_goes_before_the_backlog_of_an_outage(payroll: Payroll, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("recovery.scheduling.scheduler.TAKES_NEWEST", [False])
     monkeypatch.setattr("recovery.scheduling.breaker.Breaker.probe_at", lambda _: float("inf"))

@@ -258,6 +258,7 @@ def test_recover_that_keeps_failing_does_not_hide_a_dead_worker(bank: Bank, cloc
     assert during_attempts == between_attempts == [None, None, "unattended"]
 
 
+@pytest.mark.slow
 @pytest.mark.postgres
 def test_interrupted_retry_of_recover_does_not_keep_a_worker_out(postgres_url: str) -> None:
     with journal.open(postgres_url, create=True) as script, journal.open(postgres_url, create=True) as service:

@@ -73,6 +73,7 @@ def test_dead_tenant_that_is_given_up_no_longer_holds_up_the_compaction_of_other
     assert tenants.j.get_effect(("ann", 1, "ann-2", "post")) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("concurrency", [1, 8])
 def test_stream_is_given_up_and_resent_in_order_without_touching_another(tenants: Tenants, concurrency: int) -> None:
     tenants.errors |= {"ann": RetryAfter(DAY), "bob": RetryAfter(DAY)}
@@ -106,6 +107,7 @@ def test_stream_of_recover_is_given_up_and_resent_between_calls(tenants: Tenants
     assert tenants.sent == ["bob-1", *ANN]
 
 
+@pytest.mark.slow
 def test_stream_with_an_event_in_doubt_is_given_up_only_with_force_and_is_never_repeated(tenants: Tenants) -> None:
     tenants.lose_answers("ann")
     tenants.append(*ANN)
@@ -128,6 +130,7 @@ def test_stream_with_an_event_in_doubt_is_given_up_only_with_force_and_is_never_
     assert tenants.sent == ANN
 
 
+@pytest.mark.slow
 def test_webhooks_that_expire_after_errors_are_resent_only_with_force(tenants: Tenants) -> None:
     def expire_next_time(op_id: str) -> None:
         tenants.during[op_id] = partial(tenants.errors.__setitem__, op_id, ExpiredError())
@@ -148,6 +151,7 @@ def test_webhooks_that_expire_after_errors_are_resent_only_with_force(tenants: T
     assert tenants.sent == ANN
 
 
+@pytest.mark.slow
 def test_resend_ends_before_an_event_in_doubt(tenants: Tenants) -> None:
     tenants.errors |= {"ann": ExpiredError(), "ann-3": TimeoutError()}
     tenants.append(*ANN)
@@ -242,6 +246,7 @@ def test_order_is_resent_only_if_its_cancellation_has_not_begun(
     assert tenants.admin.resend_stream("hooks", "ann", **BY).events == queued
 
 
+@pytest.mark.slow
 def test_resends_that_fail_can_be_given_up_again(tenants: Tenants) -> None:
     tenants.fail("ann")
     tenants.append(*ANN)
@@ -293,6 +298,7 @@ def test_unread_events_are_left_alone_unless_a_failure_holds_them_up(tenants: Te
     assert tenants.sent_to("ann") == ["ann-2", "ann-3"]
 
 
+@pytest.mark.slow
 def test_giving_up_ends_if_the_failed_event_succeeds_meanwhile(
     tenants: Tenants, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -390,6 +396,7 @@ def test_two_operators_queue_each_event_once(tenants: Tenants, monkeypatch: pyte
     assert [each.op_id for each in tenants.status().actions if each.action == "retry"] == ANN
 
 
+@pytest.mark.slow
 def test_interrupted_commands_keep_the_order_and_can_be_repeated(
     tenants: Tenants, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -417,6 +424,7 @@ def test_interrupted_commands_keep_the_order_and_can_be_repeated(
     assert tenants.sent == ANN
 
 
+@pytest.mark.slow
 def test_failed_retry_holds_up_only_the_retries_of_its_own_stream(tenants: Tenants) -> None:
     tenants.errors |= {"ann": ExpiredError(), "bob": ExpiredError()}
     tenants.append("ann-1", "bob-1", "ann-2")

@@ -246,6 +246,7 @@ def test_cursor_that_is_moved_as_the_consumer_starts_passes_its_events(payroll: 
     assert payroll.asked == []
 
 
+@pytest.mark.slow
 def test_recover_frees_only_the_streams_whose_failures_it_has_passed(payroll: Payroll) -> None:
     payroll.block_ann()
     payroll.freeze("cat")
@@ -466,6 +467,7 @@ def test_answer_for_an_effect_that_a_resend_has_passed_sends_it_again(
     assert payroll.paid == ["ann tax", "ann 1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failure", ["effect", "intents"])
 def test_recover_at_another_workers_startup_stops_at_a_resend_that_fails(payroll: Payroll, failure: str) -> None:
     def intents(event: Committed) -> Iterable[Intent]:
@@ -551,6 +553,7 @@ def test_retry_that_was_marked_as_failed_holds_its_stream_without_attempts(payro
     assert payroll.paid[1:] == (["ann 1", "ann 2"] if action == "retry" else ["ann 2"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reader", READERS)
 def test_resend_after_the_cursor_goes_before_the_waiting_events_of_its_stream(payroll: Payroll, reader: str) -> None:
     payroll.block_ann()
@@ -644,6 +647,7 @@ def test_answered_event_without_an_order_starts_only_once(payroll: Payroll) -> N
     assert payroll.asked == ["ann 1", "ann 1"]
 
 
+@pytest.mark.slow
 def test_resend_without_an_order_does_not_run_beside_itself_if_it_is_requested_again(payroll: Payroll) -> None:
     with payroll.consumer(ordered_by=None):
         payroll.decline("ann 1")
@@ -709,6 +713,7 @@ def test_running_event_starts_again_after_an_action_unless_that_parks_it(
     assert payroll.failures() == []
 
 
+@pytest.mark.slow
 def test_answer_without_a_resend_does_not_send_a_refusal_that_the_consumer_has_passed(payroll: Payroll) -> None:
     payroll.block_ann()
     with payroll.consumer():

@@ -18,6 +18,7 @@ def charge(shop, run, **options):
     return shop.j.recover(0, intents=lambda _: [intent])
 
 
+@pytest.mark.slow
 def test_decline_of_a_lost_attempt_is_a_permanent_failure(shop):
     run = Stub(TimeoutError())
     shop.lose(lambda: charge(shop, run))

@@ -24,6 +24,7 @@ def lose_three_days(shop: Shop) -> list[Path]:
     return logs
 
 
+@pytest.mark.slow
 def test_without_a_rotated_file_the_confirmation_is_refused_and_no_effect_runs(shop: Shop) -> None:
     monday, tuesday, wednesday = lose_three_days(shop)
 

@@ -61,6 +61,7 @@ def test_wrong_booking_is_not_cancelled_while_its_correction_is_lost(shop: Shop)
     assert (shop.sent, shop.j.admin.status().missing_effects) == (["cancel right"], 0)
 
 
+@pytest.mark.slow
 def test_preview_and_status_name_the_stream_and_the_key(shop: Shop) -> None:
     lose_correction(shop)
     shop.j.append("trip", Placed(), op_id="cancel")  # This is no lost request under a new ID.
@@ -76,6 +77,7 @@ def test_preview_and_status_name_the_stream_and_the_key(shop: Shop) -> None:
     assert "correction of a result" in str(preview)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("small_pages")
 def test_correction_is_found_behind_several_pages_of_other_results(shop: Shop) -> None:
     def work() -> None:

@@ -176,6 +176,7 @@ def check_acknowledgement_waits_for_billing(shop: Shop) -> None:
     assert ("may still redo" in status, "--lost" in status) == (True, False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sale", ["in the backup", "resubmitted", "resubmitted after the release"])
 def test_effect_that_a_consumer_will_redo_cannot_be_acknowledged_as_lost(shop: Shop, sale: str) -> None:
     has_own_keys = sale != "resubmitted after the release"
@@ -323,6 +324,7 @@ def test_acknowledgement_survives_a_second_restore(shop: Shop, backup: str, was_
     assert (shop.doubt(), shop.sent) == (LATE_REPEAT, ["mail"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_resent", [False, True])
 def test_effect_that_succeeded_after_its_acknowledgement_can_go_missing_again(shop: Shop, is_resent: bool) -> None:
     lose_mail(shop)

@@ -311,6 +311,7 @@ def test_later_logs_do_not_report_the_repeat_of_an_idempotent_effect(shop: Shop)
 # Two restores, each of which takes 60 seconds
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("readings", ["together", "older-first", "newer-first"])
 def test_idempotency_window_starts_at_the_earliest_logged_attempt(shop: Shop, readings: str) -> None:
     shop.lose(lambda: send(shop, idempotent=90))
@@ -352,6 +353,7 @@ def test_order_of_reading_the_logs_does_not_decide_whether_a_found_result_is_acc
     assert outcome(shop) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost, doubt", [(send, "result-lost"), (time_out, "attempt-lost")])
 def test_logged_doubt_prevents_a_repeat_without_the_logs_that_caused_it(
     shop: Shop, lost: Callable[..., None], doubt: str
@@ -368,6 +370,7 @@ def test_logged_doubt_prevents_a_repeat_without_the_logs_that_caused_it(
     assert (shop.sent, outcome(shop)) == (["mail"], doubt)
 
 
+@pytest.mark.slow
 def test_logged_doubt_does_not_hide_the_attempt_that_explains_a_found_result(shop: Shop) -> None:
     shop.lose(lambda: time_out(shop))
     shop.j.admin.confirm_restored(logs=shop.logs, actor="ann", reason="restored")

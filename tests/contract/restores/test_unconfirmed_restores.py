@@ -38,6 +38,7 @@ def awaits_confirmation(settled: journal.Settled) -> bool:
     return isinstance(error, EffectUnresolvedError) and error.reason == "restored"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first_error", [NotPerformed("closed"), TimeoutError()], ids=["refused", "open"])
 def test_saga_does_not_ship_an_order_that_was_refunded_after_the_backup(shop: Shop, first_error: Exception) -> None:
     carrier = Stub(first_error, DeclinedError(), "shipped")
@@ -111,6 +112,7 @@ def test_direct_call_accepts_no_found_result_before_the_confirmation(shop: Shop,
     assert outcome == (journal.Accepted("found", "reconcile") if is_in_backup else journal.Uncertain())
 
 
+@pytest.mark.slow
 def test_resend_that_an_operator_has_requested_waits_for_the_confirmation(shop: Shop) -> None:
     send = Stub(TimeoutError(), "sent")
     mail = Intent("mail", run=send, idempotent=False, on_uncertain="continue")

@@ -29,6 +29,7 @@ def test_right_file_does_not_pay_the_rest_of_a_wrong_one(payouts, concurrency):
     assert len(payouts.paid) == len(payouts.mailed) == 7
 
 
+@pytest.mark.slow
 def test_someone_who_has_left_the_list_gets_no_deferred_mail(payouts):
     payouts.fail(file_of("ab"), "before", ("mail", "a"))
 

@@ -219,6 +219,7 @@ def test_progress_counts_each_row_once_whatever_its_outcome(payouts, concurrency
     assert progress_of(payouts, rows, concurrency=concurrency) == [(done, 4) for done in range(5)]
 
 
+@pytest.mark.slow
 def test_progress_counts_only_the_given_rows_that_are_changed_or_unfinished(sync):
     sync.before["push", "unfinished"] = sync.before["push", "missing"] = sync.before["push", "both"] = DEFERRED
     sync.run(dict.fromkeys(["same", "edited", "removed", "unfinished", "missing", "both"], 1))

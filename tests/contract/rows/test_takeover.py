@@ -43,6 +43,7 @@ def test_finished_and_edited_rows_are_neither_stored_nor_sent_again(payouts):
     assert (payouts.requests, list(payouts.j.read())) == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_id_column", [True, False])
 def test_leftovers_keep_their_states_and_are_finished_by_the_usual_remedies(payouts, has_id_column):
     def file(**rows):

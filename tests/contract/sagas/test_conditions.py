@@ -11,6 +11,7 @@ def never(_):
     return False
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("answer", [True, False])
 def test_condition_is_asked_once_and_its_stored_answer_is_followed(shop, answer):
     asked = []
@@ -33,6 +34,7 @@ def test_condition_is_asked_once_and_its_stored_answer_is_followed(shop, answer)
     assert shop.done == ["check", "credit" if answer else "card", "ship"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", [True, False])
 def test_worker_follows_the_answer_that_another_has_stored_meanwhile(shop, first):
     asked = []
@@ -58,6 +60,7 @@ def _raise(error):
     raise error
 
 
+@pytest.mark.slow
 def test_cancellation_during_a_condition_keeps_its_step_from_running(shop):
     def only_if(_):
         elsewhere(orders.saga.cancel, blocking(orders.j), "1")
@@ -68,6 +71,7 @@ def test_cancellation_during_a_condition_keeps_its_step_from_running(shop):
     assert (orders.begin(), shop.done) == ([], ["charge", "uncharge"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_cancelled", [False, True])
 @pytest.mark.parametrize(
     "only_if, message",
@@ -94,6 +98,7 @@ def test_saga_without_an_answer_waits_for_a_release_or_a_cancellation(shop, only
     assert (orders.work(after=DAY), shop.done) == ([], ["charge", "uncharge" if is_cancelled else "ship"])
 
 
+@pytest.mark.slow
 def test_release_needs_no_condition_that_was_answered_and_adds_none(shop):
     shop.release(shop.step("credit", only_if=never), approval(), "ship").begin()
     orders = shop.release("credit", approval(), shop.step("ship", only_if=never))
@@ -125,6 +130,7 @@ def test_early_answer_only_counts_if_its_wait_applies(shop, applies):
     assert {"approval" in each.results for each in (state, orders.get("1"), shop.seen["ship"][0])} == {applies}
 
 
+@pytest.mark.slow
 def test_only_an_undo_sees_the_early_answer_of_a_wait_that_was_left_out(shop):
     ship = shop.step("ship", reconcile=lambda order: f"saw {list(order.results)}")
     orders = shop.release(approval(only_if=never), ship)

@@ -9,6 +9,7 @@ from journal import Saga, Step, Undo, Wait
 from tests.contract.sagas.shop import Declined, Order, approval
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("worker", ["recover", "consumer"])
 def test_coroutine_functions_run_on_the_callers_loop(path, worker):
     calls = []

@@ -51,12 +51,14 @@ def status_of(orders):
     return orders.j.admin.status().cursors[0]
 
 
+@pytest.mark.slow
 def test_delays_are_an_hour_an_hour_a_day_and_then_three_days(shop, attempts):
     shop.play(begin(shop), 9 * DAY)
 
     assert attempts == [hours * HOUR for hours in (0, 1, 2, 26, 98, 170)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("on_uncertain", ["stop", "continue"])
 def test_step_after_an_impossible_one_has_the_same_delays(shop, attempts, on_uncertain):
     refund = shop.step("refund", undo=None, on_uncertain=on_uncertain)
@@ -68,6 +70,7 @@ def test_step_after_an_impossible_one_has_the_same_delays(shop, attempts, on_unc
     assert attempts == [hours * HOUR for hours in (0, 1, 2, 26)]
 
 
+@pytest.mark.slow
 def test_outage_between_declines_is_not_counted(shop, attempts):
     orders = begin(shop)
     decline, shop.before["refund"] = shop.before["refund"], NotPerformed("down")
@@ -81,6 +84,7 @@ def test_outage_between_declines_is_not_counted(shop, attempts):
     assert attempts[2:] == [second + HOUR, second + HOUR + DAY]
 
 
+@pytest.mark.slow
 def test_delay_survives_a_restart_and_calls_of_recover(shop, attempts):
     shop.play(begin(shop), 3 * HOUR)
 
@@ -91,6 +95,7 @@ def test_delay_survives_a_restart_and_calls_of_recover(shop, attempts):
     assert attempts == [hours * HOUR for hours in (0, 1, 2, 26)]
 
 
+@pytest.mark.slow
 def test_run_never_retries_a_decline_and_the_worker_keeps_its_delay(shop, attempts):
     orders = release(shop)
     for _ in range(2):
@@ -106,6 +111,7 @@ def test_run_never_retries_a_decline_and_the_worker_keeps_its_delay(shop, attemp
     assert attempts == [NOW, 90 * MINUTE]
 
 
+@pytest.mark.slow
 def test_decline_that_a_lookup_finds_has_the_same_delays(shop, attempts):
     shop.before["refund"] = shop.timed(attempts, TimeoutError())
 
@@ -114,6 +120,7 @@ def test_decline_that_a_lookup_finds_has_the_same_delays(shop, attempts):
     assert [each // HOUR for each in attempts] == [0, 1, 2]
 
 
+@pytest.mark.slow
 def test_first_decline_needs_an_operator_and_is_stored_as_the_cause(shop, attempts):
     orders = begin(shop, provider="bank")
     store = orders.j._handle.store
@@ -160,6 +167,7 @@ def resolve(admin, position):
 ACTIONS = [retry_all, park_and_retry, resolve]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("action", [*ACTIONS, retry_one])
 def test_operator_gets_one_attempt_at_once(shop, attempts, action):
     orders = begin(shop)
@@ -172,6 +180,7 @@ def test_operator_gets_one_attempt_at_once(shop, attempts, action):
     assert attempts == [NOW, MINUTE, MINUTE + HOUR]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("action, concurrency", [*product(ACTIONS, [1, 16]), (retry_one, 16)])
 def test_operator_gets_one_attempt_from_a_running_consumer(shop, attempts, action, concurrency):
     orders = release(shop)
@@ -195,6 +204,7 @@ def test_refund_by_hand_ends_the_saga_at_once(shop, attempts):
     assert (orders.where, attempts) == (("undone", "ship"), [NOW])
 
 
+@pytest.mark.slow
 @pytest.mark.lmdb
 @pytest.mark.parametrize("is_found", [False, True])
 def test_audit_accepts_the_log_of_a_decline(shop, attempts, path, tmp_path, is_found):

@@ -75,6 +75,7 @@ def test_empty_list_runs_nothing_and_is_no_point_of_no_return(shop):
     assert (shop.done, orders.get("1").results["ship"]) == (["check", "uncheck"], [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("item, done", [("b", ["charge", "uncharge"]), ("c", ["charge", "ship b"])])
 def test_only_the_first_impossible_item_that_runs_can_undo_the_saga(shop, item, done):
     shop.before[f"ship {item}"] = Declined()
@@ -125,6 +126,7 @@ def test_state_of_an_item_can_be_copied(shop, copy):
     assert not hasattr(state, "lines")
 
 
+@pytest.mark.slow
 def test_compacted_saga_keeps_its_items_choices_and_undos(shop):
     undos = {"free": Undo(shop.request("free"))}
     hold = shop.step("hold", each="lines", undo=undos, only_if=lambda order: order.item == "b")
@@ -139,6 +141,7 @@ def test_compacted_saga_keeps_its_items_choices_and_undos(shop):
     assert shop.done == ["hold b", "free b"]
 
 
+@pytest.mark.slow
 def test_release_that_drops_each_stops_the_saga(shop):
     shop.before["hold b"] = NotPerformed("down")
     begin(shop, shop.step("hold", each="lines"))
@@ -148,6 +151,7 @@ def test_release_that_drops_each_stops_the_saga(shop):
     assert ("a Step with each='lines'" in left.error, shop.done) == (True, ["hold a"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_open", [True, False])
 def test_release_that_reads_fewer_items_only_stops_an_open_saga(shop, is_open):
     @dataclass

@@ -54,6 +54,7 @@ def interrupt():
     raise InterruptedError
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [NotPerformed("refused"), RetryAfter(30)], ids=["refused", "throttled"])
 def test_saga_is_undone_after_a_certain_failure(shop, error):
     orders = start(shop)
@@ -76,6 +77,7 @@ def test_cancellation_just_before_the_first_intent_wins(shop):
     assert shop.done == UNDONE
 
 
+@pytest.mark.slow
 @only_sync
 def test_cancellation_just_before_the_intent_of_a_retry_wins(shop):
     orders = start(shop)
@@ -87,6 +89,7 @@ def test_cancellation_just_before_the_intent_of_a_retry_wins(shop):
     assert shop.done == UNDONE
 
 
+@pytest.mark.slow
 @only_sync
 @pytest.mark.parametrize("has_record", [False, True])
 def test_attempt_just_before_the_commit_of_a_cancellation_wins(shop, races, has_record):
@@ -106,6 +109,7 @@ def test_attempt_just_before_the_commit_of_a_cancellation_wins(shop, races, has_
     assert (orders.where, shop.done) == (("done", None), SHIPPED)
 
 
+@pytest.mark.slow
 @only_sync
 def test_cancellation_is_refused_while_the_step_is_running(shop):
     orders, calls = start(shop), []
@@ -121,6 +125,7 @@ def test_cancellation_is_refused_while_the_step_is_running(shop):
     assert (calls, shop.done) == (["refused"], SHIPPED)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"idempotent": "forever"}], ids=["once", "idempotent"])
 def test_cancellation_is_refused_after_a_timeout_even_if_the_retry_has_certainly_failed(shop, options):
     orders = start(shop, **options)

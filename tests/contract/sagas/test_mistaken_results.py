@@ -10,6 +10,7 @@ async def send():
     return "sent"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("facade_name", ["sync"])  # The async API awaits the result.
 @pytest.mark.parametrize("place", ["step", "on_done", "on_undone"])
 def test_mail_that_was_never_awaited_needs_an_operator_despite_continue(shop, place):

@@ -13,6 +13,7 @@ def shop(open_journal):
     return PlayedShop(open_journal)
 
 
+@pytest.mark.slow
 def test_wait_times_out_at_its_deadline(shop):
     orders, undos = shop.with_approval(), []
     shop.before["uncharge"] = shop.timed(undos)
@@ -24,6 +25,7 @@ def test_wait_times_out_at_its_deadline(shop):
     assert shop.elapsed == 2 * DAY
 
 
+@pytest.mark.slow
 def test_polls_keep_their_times_across_calls_and_end_at_the_deadline(shop):
     polls = []
     orders = shop.with_approval(poll=shop.timed(polls), every=600, timeout=25 * MINUTE)
@@ -37,6 +39,7 @@ def test_polls_keep_their_times_across_calls_and_end_at_the_deadline(shop):
         orders.answer("1", "approval")
 
 
+@pytest.mark.slow
 def test_stops_of_one_saga_do_not_hurry_the_polls_of_another(shop):
     slow, fast = [], []
     other = Saga("refund", Order, [Wait("paid", timeout=DAY, poll=shop.timed(fast), every=420)])
@@ -52,6 +55,7 @@ def test_stops_of_one_saga_do_not_hurry_the_polls_of_another(shop):
     assert fast == [minutes * MINUTE for minutes in (0, 7, 14, 21)]
 
 
+@pytest.mark.slow
 def test_failures_back_off_until_an_operator_retries(shop):
     orders, attempts = shop.release("charge"), []
     shop.before["charge"] = shop.timed(attempts, NotPerformed("down"))
@@ -64,6 +68,7 @@ def test_failures_back_off_until_an_operator_retries(shop):
     assert attempts == [seconds * SECOND for seconds in (0, 1, 3, 7, 10)]
 
 
+@pytest.mark.slow
 def test_step_in_doubt_is_sent_again_when_the_grace_period_ends(shop):
     shop.options["grace"] = 100
     orders, attempts = shop.release(shop.step("charge", reconcile=shop.lookup("charge"))), []
@@ -75,6 +80,7 @@ def test_step_in_doubt_is_sent_again_when_the_grace_period_ends(shop):
     assert attempts == [0 * SECOND, 100 * SECOND]
 
 
+@pytest.mark.slow
 def test_rate_limit_causes_no_sleep(shop):
     shop.options["rate_limits"] = {"bank": 0.001}
     wait = approval(poll=lambda _: True, provider="bank")

@@ -57,6 +57,7 @@ def status_of(orders):
     return orders.j.admin.status().cursors[0]
 
 
+@pytest.mark.slow
 @each_request
 @pytest.mark.parametrize("concurrency", [1, 16])
 @pytest.mark.parametrize("is_saved", [False, True])
@@ -73,6 +74,7 @@ def test_request_wakes_the_consumer_after_the_first_poll(shop, send, ending, con
     assert len(polls) == 1
 
 
+@pytest.mark.slow
 @each_request
 @pytest.mark.parametrize("concurrency", [1, 16])
 def test_request_during_a_poll_wakes_the_consumer_when_that_ends(shop, send, ending, concurrency):
@@ -89,6 +91,7 @@ def test_request_during_a_poll_wakes_the_consumer_when_that_ends(shop, send, end
     assert poll.calls == ["1"]
 
 
+@pytest.mark.slow
 def test_polls_are_spaced_by_their_providers_rate_limit(shop):
     shop.options["rate_limits"], times = {"bank": 50}, []
     orders = shop.release(approval(poll=lambda _: times.append(time.monotonic()), provider="bank"))
@@ -149,6 +152,7 @@ def test_poll_times_out(shop):
     assert "hasn't answered within 0.01 seconds" in orders.get("1").error
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("facade_name", ["async"])
 def test_async_poll_is_cancelled_at_its_timeout(shop):
     ended = []
@@ -211,6 +215,7 @@ def test_hundred_hanging_polls_take_a_quarter_of_the_workers(shop):
         assert len(poll.calls) == 4
 
 
+@pytest.mark.slow
 def test_failing_polls_open_no_breaker(shop):
     orders = release_with_free_orders(shop, Stub(ConnectionError()))
     for number in "1234":
@@ -222,6 +227,7 @@ def test_failing_polls_open_no_breaker(shop):
         assert (status_of(orders).is_probing, status_of(orders).is_stuck) == (False, True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("facade_name", ["sync"])
 @pytest.mark.parametrize("earlier_polls", [0, 1])
 def test_inline_poll_that_hangs_raises_the_alarm_although_other_sagas_progress(shop, earlier_polls):

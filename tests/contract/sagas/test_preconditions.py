@@ -13,6 +13,7 @@ ACTIONS_MAX = 40
 """Far more than a run has commits. A run that is still going after so many actions is starving."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "error, guarantee",
     [(NotPerformed("down"), "none"), (TimeoutError(), "lookup")],
@@ -99,6 +100,7 @@ class BulkPark:
 STEPS = ["reserve", "charge", "book", "pack", "ship"]
 
 
+@pytest.mark.slow
 def test_run_finishes_during_a_bulk_park_of_other_sagas(shop):
     orders = shop.release(*STEPS)
     orders.work()
@@ -109,6 +111,7 @@ def test_run_finishes_during_a_bulk_park_of_other_sagas(shop):
     assert shop.done == STEPS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("action", [pause, park])
 def test_run_obeys_an_operator_late_in_a_bulk_park(shop, action):
     orders = shop.release(*STEPS)

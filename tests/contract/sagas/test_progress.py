@@ -14,6 +14,7 @@ def progress_of(orders):
     return j._read(lambda reader: read_progress(j, reader, "order/1"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_compacted", [False, True])
 def test_progress_lists_each_item_and_each_planned_or_added_undo(shop, is_compacted):
     def release(*names):

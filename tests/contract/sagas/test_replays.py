@@ -54,6 +54,7 @@ def test_replay_of_an_abandoned_saga_ends_its_failing_undo_although_the_release_
     assert shop.done == ["hold", "charge", "uncharge"]
 
 
+@pytest.mark.slow
 def test_worker_passes_the_point_of_no_return_after_another_process_has_run_its_step(shop):
     orders = shop.release("charge", shop.step("ship", undo="impossible"))
     j, saga = blocking(orders.j), orders.saga

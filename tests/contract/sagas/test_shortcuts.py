@@ -16,6 +16,7 @@ from tests.support.threads import wait_until
 from tests.support.timed_work import NEVER_SECONDS
 
 
+@pytest.mark.slow
 def test_pause_since_the_last_run_stops_the_next_saga(shop):
     orders = shop.release("charge")
     orders.run("1", Order())
@@ -28,6 +29,7 @@ def test_pause_since_the_last_run_stops_the_next_saga(shop):
     assert orders.run("4", Order()).status == "done"
 
 
+@pytest.mark.slow
 def test_run_creates_the_cursor_again_after_its_deletion(shop):
     orders = shop.release("charge")
     orders.run("1", Order())
@@ -47,6 +49,7 @@ def test_repeated_run_does_not_ask_a_condition_again(shop):
     assert asked == ["1", "2"]
 
 
+@pytest.mark.slow
 def test_cancellation_during_the_last_step_keeps_the_saga_from_ending_as_done(shop):
     orders = shop.release("charge")
     shop.after["charge"] = lambda: elsewhere(orders.cancel, "1")
@@ -65,6 +68,7 @@ class Checked:
             raise ValueError("the coupon has been used")
 
 
+@pytest.mark.slow
 def test_last_outcome_does_not_depend_on_the_validator_of_the_input(open_journal, monkeypatch):
     monkeypatch.setattr(Checked, "sent", [])
     saga = Saga("order", Checked, [Step("redeem", lambda order: Checked.sent.append(order.id), undo=None)])
@@ -92,6 +96,7 @@ def test_validate_sees_the_ending_only_after_the_last_outcome_is_stored(open_jou
     assert j.get_effect(("order/1", "step", "charge")).phase == "accepted"
 
 
+@pytest.mark.slow
 def test_worker_takes_over_after_run_has_failed(new_journal_location, monkeypatch):
     monkeypatch.setattr("journal.sagas.callers._CHECK_SECONDS", 0.01)
     monkeypatch.setattr("journal.sagas.callers._PATIENCE_SECONDS", NEVER_SECONDS)
@@ -125,6 +130,7 @@ def test_worker_does_not_wait_for_a_caller_that_has_died(tmp_path, monkeypatch):
         assert saga.get(j, "1").results == {"charge": "receipt"}
 
 
+@pytest.mark.slow
 def test_worker_resends_a_step_that_run_has_passed_in_doubt(shop):
     orders = shop.release(shop.step("note", undo=None, on_uncertain="continue"), "charge")
     shop.before["note"] = TimeoutError()
@@ -137,6 +143,7 @@ def test_worker_resends_a_step_that_run_has_passed_in_doubt(shop):
     assert (orders.work(), shop.done) == ([], ["charge", "note"])
 
 
+@pytest.mark.slow
 def test_worker_resends_a_step_that_run_has_passed_with_the_consent_of_an_operator(shop):
     orders = shop.release(shop.step("ship", undo="impossible"), shop.step("note", undo=None))
     key = ("order/1", "step", "note")
@@ -151,6 +158,7 @@ def test_worker_resends_a_step_that_run_has_passed_with_the_consent_of_an_operat
     assert (orders.work(), shop.done) == ([], ["ship", "note"])
 
 
+@pytest.mark.slow
 def test_waits_for_callers_leave_workers_for_other_sagas(new_journal_location, monkeypatch):
     monkeypatch.setattr("journal.sagas.callers._CHECK_SECONDS", NEVER_SECONDS)
     monkeypatch.setattr("journal.sagas.callers._PATIENCE_SECONDS", NEVER_SECONDS)

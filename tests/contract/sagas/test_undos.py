@@ -20,6 +20,7 @@ def cancel_after(shop, *steps):
     return orders
 
 
+@pytest.mark.slow
 def test_named_undos_run_in_order_and_once(shop):
     orders = cancel_after(shop, "hold", charge(shop, "close", "refund"))
     shop.before["refund"] = NotPerformed("down")
@@ -44,6 +45,7 @@ def test_undo_obeys_the_rate_limit_of_its_own_provider_or_else_of_its_steps(open
     assert (asked, shop.done) == ([expected], ["refund"])
 
 
+@pytest.mark.slow
 def test_undo_sees_the_later_results_and_every_answer(shop):
     orders = shop.release("hold", "charge", approval(), Wait("payment", timeout=None))
     orders.begin()
@@ -54,6 +56,7 @@ def test_undo_sees_the_later_results_and_every_answer(shop):
     assert shop.seen["unhold"][0].results == {"hold": "hold-1", "charge": "charge-1", "payment": 5}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("planned", [(), ("",), ("close",)])
 def test_added_undo_runs_for_an_open_saga(shop, planned):
     cancel_after(shop, charge(shop, *planned))
@@ -63,6 +66,7 @@ def test_added_undo_runs_for_an_open_saga(shop, planned):
     assert shop.done == [*(name or "uncharge" for name in planned), "refund"]
 
 
+@pytest.mark.slow
 def test_undo_that_is_added_halfway_runs_after_those_that_have_begun(shop):
     shop.before = {"unhold": NotPerformed("down"), "refund": NotPerformed("down")}
     cancel_after(shop, "check", "hold", charge(shop, "close")).work()
@@ -75,6 +79,7 @@ def test_undo_that_is_added_halfway_runs_after_those_that_have_begun(shop):
     assert (left, shop.done) == ([], ["close", "unhold", "refund", "uncheck"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("names", [("refund", "mail"), (), ("repay",), None])
 def test_ended_saga_runs_nothing_when_its_cursor_is_rewound(shop, names):
     cancel_after(shop, "hold", charge(shop))
@@ -86,6 +91,7 @@ def test_ended_saga_runs_nothing_when_its_cursor_is_rewound(shop, names):
     assert (orders.work(), shop.done) == ([], ["refund", "unhold"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name, new_names", [("", ["repay"]), ("refund", ["repay"]), ("refund", [])])
 def test_renamed_or_removed_undo_stops_the_saga_until_it_is_put_back(shop, name, new_names):
     cancel_after(shop, charge(shop, name))
@@ -97,6 +103,7 @@ def test_renamed_or_removed_undo_stops_the_saga_until_it_is_put_back(shop, name,
     assert shop.done == [name or "uncharge"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "failing, names", [("unhold", ("repay",)), ("refund", ("repay",)), ("refund", ())], ids=["done", "begun", "dropped"]
 )
@@ -114,6 +121,7 @@ def test_added_undo_that_has_begun_is_neither_repeated_under_a_new_name_nor_forg
     assert shop.done == ["refund", "unhold"]
 
 
+@pytest.mark.slow
 def test_step_that_has_become_impossible_keeps_its_saga_from_being_undone(shop):
     cancel_after(shop, "hold", charge(shop))
 
@@ -123,6 +131,7 @@ def test_step_that_has_become_impossible_keeps_its_saga_from_being_undone(shop):
     assert (shop.release("hold", charge(shop), approval()).work(after=DAY), shop.done) == ([], ["unhold"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("undo", ["impossible", Undo(print)], ids=["impossible", "added"])
 def test_step_that_was_passed_in_doubt_needs_an_operator_once_it_is_no_longer_harmless(shop, undo):
     shop.after["mail"] = TimeoutError()
@@ -140,6 +149,7 @@ def test_step_that_was_passed_in_doubt_needs_an_operator_once_it_is_no_longer_ha
     assert any(each.needs_operator for each in left)
 
 
+@pytest.mark.slow
 def test_step_that_has_become_impossible_does_not_matter_before_it_has_run(shop):
     orders = shop.release("hold", approval(), charge(shop))
     orders.run("1", Order())

@@ -5,6 +5,7 @@ import pytest
 from tests.contract.sagas.shop import Declined, Order
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault, ending", [(None, "done"), (Declined(), "undone")])
 def test_run_leaves_the_notification_to_the_worker(shop, fault, ending):
     orders = shop.release("charge", on_done=shop.notice("done"), on_undone=shop.notice("undone"))

@@ -50,6 +50,7 @@ def test_endless_events_fail_the_test(clock: ManualClock) -> None:
         pass_time(j, clock, DAY, lambda: j.append("ann", "ping", op_id=str(j.head())))
 
 
+@pytest.mark.slow
 def test_async_journal_needs_the_async_form(path: Any, clock: ManualClock) -> None:
     handled = []
 

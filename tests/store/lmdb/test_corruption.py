@@ -212,6 +212,7 @@ def test_corrupt_restore_mark_counts_as_unconfirmed_even_after_reindex(golden: P
             store.reindex()
 
 
+@pytest.mark.slow
 def test_concurrent_commits_cause_no_findings(store: LmdbStore) -> None:
     writing = BackgroundCall(lambda: [commit(store, step(str(number), 3_000)) for number in range(200)])
     while not writing.is_done:

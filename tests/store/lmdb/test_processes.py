@@ -66,6 +66,7 @@ def test_suspended_waiter_delays_other_writers_only_once(
     assert commit(store, step("b")) == [Receipt]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("then", ["open", "read"])
 @needs_fork
 def test_reader_slots_of_a_dead_process_are_reclaimed(path: Path, then: str) -> None:
@@ -91,6 +92,7 @@ def test_reader_slots_of_a_live_process_are_kept(store: LmdbStore, path: Path) -
     assert store._environment.lmdb.readers().count("\n") == len(readers) + 1
 
 
+@pytest.mark.slow
 @needs_fork
 def test_map_too_large_to_adopt_leaves_the_store_usable(
     store: LmdbStore, open_store: OpenStore, monkeypatch: pytest.MonkeyPatch
