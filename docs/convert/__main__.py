@@ -96,5 +96,5 @@ if __name__ == "__main__":
     try:
         report = convert(parse_arguments())
     except (ConversionError, journal.JournalError, OSError) as error:
-        sys.exit(f"Nothing was converted. {error}")
+        sys.exit(f"The conversion failed. {error}")
     print(*report, sep="\n")

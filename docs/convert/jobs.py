@@ -6,8 +6,10 @@ else about jobs moves to the history file.
 """
 
 import heapq
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from itertools import chain
 from operator import itemgetter
 from typing import Any, Final, get_args
 
@@ -53,13 +55,28 @@ class _Survey:
     handlers: dict[str, _Handler] = field(default_factory=dict)
     schedules: set[str] = field(default_factory=set)
     expired_inputs: dict[int, records.OperationRecord] = field(default_factory=dict)
+    streams_with_events: set[str] = field(default_factory=set)
+    last_resets: dict[str, OldRecord] = field(default_factory=dict)
+    failed_jobs: set[tuple[str, int]] = field(default_factory=set)
+    last_at: int = 0
 
     def add(self, old: OldRecord) -> None:
         fields = old.fields
+        self.last_at = fields.get("at", self.last_at)
+        if old.kind == "OperationRecord":
+            self.streams_with_events.add(fields["stream"])
+        elif old.kind == "ResetRecord":
+            self.last_resets[fields["stream"]] = old
+
         if old.kind == "PrivateRecord" or fields.get("is_private"):
             self.private_streams.add(fields["stream"])
         elif old.kind == "JobRecord":
             self._advance(fields["handler"], fields["event_position"], fields["at"]).stream = fields["stream"]
+            job = (fields["handler"], fields["event_position"])
+            if fields["status"] == "failed":
+                self.failed_jobs.add(job)
+            else:  # It may have been retried since it failed.
+                self.failed_jobs.discard(job)
         elif old.kind == "PauseRecord" and fields["state"] == "retired":
             # Retention may have deleted the last jobs, but `retire` has settled every event before this record.
             self._advance(fields["name"], old.position, fields["at"])
@@ -88,6 +105,8 @@ def convert(dump: Dump) -> Contents:
     for old in dump.records():
         survey.add(old)
     notes = [f"Schedule {name!r} is gone. If you still need it, use j.cron()." for name in sorted(survey.schedules)]
+    for name, count in sorted(Counter(name for name, _ in survey.failed_jobs).items()):
+        notes.append(f'Failed jobs of {name!r}: {count}. Nothing will retry them. Search the history for "failed".')
     return Contents(_log(dump, survey), _rows(dump, survey, notes), _history(dump, survey), notes)
 
 
@@ -96,7 +115,7 @@ def _log(dump: Dump, survey: _Survey) -> Log:
     expired = sorted(survey.expired_inputs.items())
     yield from heapq.merge(_kept_records(dump, survey), expired, key=itemgetter(0))
     # One old record held many tombstones. Today each needs a position, and the only free ones are after the head.
-    yield from enumerate(_expired_effects(dump), dump.header().head + 1)
+    yield from enumerate(chain(_expired_effects(dump), _erasure_marks(survey)), dump.header().head + 1)
 
 
 def _kept_records(dump: Dump, survey: _Survey) -> Log:
@@ -126,6 +145,28 @@ def _erased_input(fields: dict[str, Any]) -> records.OperationRecord:
         fingerprint = digest(plain_form(msgspec.json.decode(payload)) or payload) + digest(payload)
     erased = {"payload": b"", "metadata": b"", "fingerprint": records.ERASED_PREFIX + fingerprint}
     return build(records.OperationRecord, fields | erased)
+
+
+def _erasure_marks(survey: _Survey) -> Iterator[records.CompactionRecord]:
+    """Yield the record that `erase_stream` would leave for each stream whose inputs we have erased.
+
+    Without it, a reducer would report the inputs as missing. After a reset, `append` would also accept the ID of a
+    finished job again, and a consumer would repeat that job.
+    """
+    streams = survey.streams_with_events | {each.stream for each in survey.expired_inputs.values()}
+    for stream in sorted(streams & survey.private_streams):
+        reset = survey.last_resets.get(stream)
+        yield records.CompactionRecord(
+            stream,
+            epoch=reset.fields["epoch"] if reset else 1,
+            at=survey.last_at,
+            previous=0,
+            epoch_position=reset.position if reset else 0,
+            last_dropped=0,
+            floor=0,
+            is_state_erased=True,
+            has_erasures=True,
+        )
 
 
 def _expired_inputs(tombstones: list[list[Any]]) -> Iterator[tuple[int, records.OperationRecord]]:

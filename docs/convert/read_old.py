@@ -72,11 +72,12 @@ class WithJobs:
             raise ConversionError(_IN_USE)
         for status in import_module("journal._format.records").UNFINISHED:
             if job := self._first_job(status):
-                options = shlex.join([f"--handler={job.handler}", "--force", "--reason=upgrade", "--", job.id])
+                options = shlex.join([f"--handler={job.handler}", "--reason=upgrade", "--", job.id])
                 raise ConversionError(
                     f"Job {job.id!r} of {job.handler!r} is {status}, and nothing would run it after the conversion. "
                     "Run your old program until all its jobs have finished. If you don't need this one, cancel it "
-                    f'with `old 65d44cfa cancel "$LOCATION" {options}`.'
+                    f'with `old 65d44cfa cancel "$LOCATION" {options}`, and run your old program once more, so that '
+                    "the job's cleanup runs."
                 )
 
     def _has_local_writers(self) -> bool:

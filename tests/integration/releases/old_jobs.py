@@ -3,7 +3,7 @@
 Usage: python old_jobs.py start|finish LOCATION LEDGER
 
 Each order in the stream "orders" gets a job that charges it. `start` dies in the third charge. In format 8, there is
-also a handler with a stream of its own, whose first job retention has deleted.
+also a handler with a stream of its own, whose first job retention has deleted and whose last job fails.
 """
 
 import os
@@ -67,8 +67,10 @@ def run_format_8():
     def mail(to: str) -> str:
         return send(f"mail-{to}")
 
-    @app.handler
+    @app.handler(permanent=ValueError)
     def welcome(to: str) -> None:
+        if to == "nobody":
+            raise ValueError("there is no such customer")
         mail(to)
 
     @app.reaction(Order, name="bill", start="beginning")
@@ -81,6 +83,7 @@ def run_format_8():
     clock.advance(2 * 86400)
     app.recover()
     welcome.submit("bob", id="bob")
+    welcome.submit("nobody", id="nobody")
     for number in (1, 2, 3):
         app.journal.append("orders", Order(f"order-{number}"), op_id=f"order-{number}")
         app.recover()

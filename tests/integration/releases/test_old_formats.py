@@ -14,7 +14,7 @@ from textwrap import dedent
 import pytest
 
 import journal
-from journal.errors import EffectPrunedError, JournalUnavailableError
+from journal.errors import EffectPrunedError, JournalUnavailableError, StateErasedError
 from tests.integration.docs.pages import ROOT, read_blocks
 from tests.support import programs
 from tests.support.golden import DATA
@@ -213,6 +213,7 @@ def test_jobs_of_format_8_have_to_finish_and_then_never_run_again(new_journal_lo
         upgrade.shell(documented("journal store move"), NEW_URL=location)
 
     assert "j.consume('on/bill', ...)" in printed
+    assert "Failed jobs of 'welcome': 1." in printed
     upgrade.check_shop(location)
     assert charge_new_order(upgrade, location, "on/bill", None) == [f"order-{number}" for number in (1, 2, 3, 4)]
     with journal.open(location) as j:
@@ -222,6 +223,15 @@ def test_jobs_of_format_8_have_to_finish_and_then_never_run_again(new_journal_lo
         for name in ("ann", "bob"):  # A client submits the jobs again.
             assert isinstance(j.append("welcome", name, op_id=name), journal.AlreadyCommitted)
         assert list(j.read(stream="welcome")) == []
+    with journal.open(location, state=journal.Reducer(lambda: 0, lambda count, _: count + 1, int)) as j:
+        with pytest.raises(StateErasedError):
+            j.load("welcome")
+        j.store.reset("welcome")
+        for name in ("ann", "bob"):
+            with pytest.raises(journal.IdentityConflictError):
+                j.append("welcome", name, op_id=name)
+        j.append("welcome", "cat", op_id="cat")
+        assert j.load("welcome").state == 1
     history = map(json.loads, Path(f"{upgrade.new}.jobs.jsonl").read_text().splitlines())
     assert [line["payload"] for line in history if (line["record"], line.get("op_id")) == ("Input", "bob")] == ["bob"]
 
