@@ -6,7 +6,6 @@ docs_dir: docs
 strict: true
 exclude_docs: |
   /*.py
-  /convert/
   __pycache__/
 theme:
   name: material

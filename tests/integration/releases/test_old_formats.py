@@ -28,6 +28,7 @@ pytestmark = [
 
 PAGE = ROOT / "docs" / "internals" / "format.md"
 HERE = Path(__file__).parent
+CONVERTER = HERE / "convert"
 MIGRATED = {3: "67383f34", 4: "1e61b4bd", 5: "da74d8a4", 6: "6de086fe", 7: "aa5dfe8f"}
 WRITERS = {1: "7078c1dc", 2: "4d9a6ba9", **MIGRATED, 8: "4d3df053"}
 """For each format, a commit that writes it."""
@@ -122,7 +123,7 @@ def test_documented_migration_lets_this_version_charge_each_order_once(old_forma
 def test_manual_pins_the_converter_that_is_in_the_tree():
     (pin,) = re.findall(r"git archive ([0-9a-f]+)", documented("old()"))
 
-    changed = run([programs.git_with_commit(ROOT, pin), "diff", "--name-only", pin, "--", "docs/convert"], ROOT)
+    changed = run([programs.git_with_commit(ROOT, pin), "diff", "--name-only", pin, "--", CONVERTER], ROOT)
 
     assert changed == "", "commit the converter, and put that commit's hash in docs/internals/format.md"
 
@@ -247,7 +248,7 @@ def test_job_can_be_cancelled_with_the_command_in_the_refusal(tmp_path):
 
 
 def run_converter(*arguments, directory=ROOT, status=1):
-    return run([sys.executable, ROOT / "docs/convert", *arguments], directory, status, PYTHONPATH=ROOT)
+    return run([sys.executable, CONVERTER, *arguments], directory, status, PYTHONPATH=ROOT)
 
 
 @pytest.fixture
@@ -315,9 +316,9 @@ def test_journal_with_an_entry_in_its_outbox_is_refused(postgres_url, tmp_path):
 def test_killed_conversion_leaves_no_journal_that_opens(finished, tmp_path):
     die_before_indexes = (
         "import os, runpy, writing; writing._put_indexes = lambda *_: os.kill(os.getpid(), 9); "
-        "runpy.run_path('docs/convert', run_name='__main__')"
+        f"runpy.run_path({str(CONVERTER)!r}, run_name='__main__')"
     )
-    new, path = tmp_path / "new", f"{ROOT}{os.pathsep}{ROOT / 'docs/convert'}"
+    new, path = tmp_path / "new", f"{ROOT}{os.pathsep}{CONVERTER}"
 
     run([sys.executable, "-c", die_before_indexes, finished, new], ROOT, KILLED, PYTHONPATH=path)
 
