@@ -137,6 +137,7 @@ def test_converted_journal_reuses_finished_charges_and_looks_up_or_stops_at_the_
     printed = upgrade.convert()
 
     assert printed.count("Unfinished effect") == 4
+    assert "Keep your program's effect keys" in printed
     assert Path(upgrade.location, "data.mdb").read_bytes() == data
     upgrade.check_shop(upgrade.new, has_idempotency_keys=False)
     with journal.open(upgrade.new) as j:
@@ -195,7 +196,7 @@ def test_handler_of_format_3_is_retired_and_its_successor_only_gets_new_events(t
     assert "used by App" in upgrade.shell(migrations_from(7), status=2)
     printed = upgrade.convert()
 
-    assert "j.consume('bill', stream='orders', ...)" in printed
+    assert "j.consumer('bill', stream='orders', ...)" in printed
     upgrade.check_shop(upgrade.new)
     assert charge_new_order(upgrade, upgrade.new, "bill", "orders") == [f"order-{number}" for number in (1, 2, 3, 4)]
 
@@ -213,7 +214,7 @@ def test_jobs_of_format_8_have_to_finish_and_then_never_run_again(new_journal_lo
         location = new_journal_location()
         upgrade.shell(documented("journal store move"), NEW_URL=location)
 
-    assert "j.consume('on/bill', ...)" in printed
+    assert "j.consumer('on/bill', ...)" in printed
     assert "Failed jobs of 'welcome': 1." in printed
     upgrade.check_shop(location)
     assert charge_new_order(upgrade, location, "on/bill", None) == [f"order-{number}" for number in (1, 2, 3, 4)]
@@ -244,7 +245,7 @@ def test_job_can_be_cancelled_with_the_command_in_the_refusal(tmp_path):
     (command,) = re.findall("`(old .*)`", upgrade.convert(status=1))
     upgrade.shell(command)
 
-    assert "Converted" in upgrade.convert()
+    assert "Cancelled jobs of" in upgrade.convert()
 
 
 def run_converter(*arguments, directory=ROOT, status=1):

@@ -89,7 +89,8 @@ def convert(options: argparse.Namespace) -> list[str]:
             contents.notes.append(f"The history of the jobs is in {history}.")
         (work / "journal").rename(new)  # This comes last, so that everything is complete if the journal exists.
         flush(str(new.parent))
-    return [f"Converted the journal to {new}. Never run a program on the old one again.", *contents.notes, *unfinished]
+    done = f"Converted the journal to {new}. Rename the old directory or schema now, so that no program uses it again."
+    return [done, *contents.notes, *unfinished]
 
 
 if __name__ == "__main__":

@@ -20,6 +20,11 @@ _CURSORS: Final = b"\x03"
 _SNAPSHOTS: Final = b"\x0b"
 _DELETIONS: Final = b"\x0d"
 
+_LINKS_NOTE: Final = (
+    "Keep your program's effect keys exactly as they are, and don't switch to effect_key() for the events up to "
+    "position {head}. This format didn't link events to their effects, so a changed key would run its effect again "
+    "without any error."
+)
 _KEYS_NOTE: Final = (
     "This format had no idempotency keys. A lookup for an unfinished effect has to search for what your old program "
     "sent, because the provider has never seen current_attempt().idempotency_key. An intent with idempotent= stops at "
@@ -40,7 +45,9 @@ def convert(dump: Dump, pruned_keys: Path | None, *, forget_pruned: bool) -> Con
         elif old.kind == "PrunedRecord" and old.fields["key"]:
             unnamed += old.fields["key"] not in tombstones
 
-    notes = [_KEYS_NOTE] if in_doubt else []
+    notes = [_LINKS_NOTE.format(head=dump.header().head)]
+    if in_doubt:
+        notes.append(_KEYS_NOTE)
     if unnamed and not forget_pruned:
         problem = f"{pruned_keys} lacks the keys of pruned effects" if pruned_keys else "The journal has pruned effects"
         raise ConversionError(

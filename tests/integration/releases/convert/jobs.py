@@ -57,7 +57,8 @@ class _Survey:
     expired_inputs: dict[int, records.OperationRecord] = field(default_factory=dict)
     streams_with_events: set[str] = field(default_factory=set)
     last_resets: dict[str, OldRecord] = field(default_factory=dict)
-    failed_jobs: set[tuple[str, int]] = field(default_factory=set)
+    incomplete_jobs: dict[tuple[str, int], str] = field(default_factory=dict)
+    """The status of each job that has failed or was cancelled, by its handler and the position of its input."""
     last_at: int = 0
 
     def add(self, old: OldRecord) -> None:
@@ -73,10 +74,10 @@ class _Survey:
         elif old.kind == "JobRecord":
             self._advance(fields["handler"], fields["event_position"], fields["at"]).stream = fields["stream"]
             job = (fields["handler"], fields["event_position"])
-            if fields["status"] == "failed":
-                self.failed_jobs.add(job)
-            else:  # It may have been retried since it failed.
-                self.failed_jobs.discard(job)
+            if fields["status"] in ("failed", "cancelled"):
+                self.incomplete_jobs[job] = fields["status"]
+            else:  # It may have been retried since.
+                self.incomplete_jobs.pop(job, None)
         elif old.kind == "PauseRecord" and fields["state"] == "retired":
             # Retention may have deleted the last jobs, but `retire` has settled every event before this record.
             self._advance(fields["name"], old.position, fields["at"])
@@ -105,8 +106,12 @@ def convert(dump: Dump) -> Contents:
     for old in dump.records():
         survey.add(old)
     notes = [f"Schedule {name!r} is gone. If you still need it, use j.cron()." for name in sorted(survey.schedules)]
-    for name, count in sorted(Counter(name for name, _ in survey.failed_jobs).items()):
-        notes.append(f'Failed jobs of {name!r}: {count}. Nothing will retry them. Search the history for "failed".')
+    counts = Counter((name, status) for (name, _), status in survey.incomplete_jobs.items())
+    for (name, status), count in sorted(counts.items()):
+        notes.append(
+            f"{status.capitalize()} jobs of {name!r}: {count:,}. Nothing will finish their work. To check them, "
+            f'search the history for "{status}".'
+        )
     return Contents(_log(dump, survey), _rows(dump, survey, notes), _history(dump, survey), notes)
 
 
@@ -238,7 +243,7 @@ def _rows(dump: Dump, survey: _Survey, notes: list[str]) -> Iterator[StoredRow]:
 def _successor_note(cursor: str, stream: str | None = None) -> str:
     arguments = f"{cursor!r}, stream={stream!r}" if stream else repr(cursor)
     return (
-        f"The cursor {cursor!r} marks the last event that had a job. Continue with j.consume({arguments}, ...). "
+        f"The cursor {cursor!r} marks the last event that had a job. Continue with j.consumer({arguments}, ...). "
         "If nothing takes over, delete the cursor, because it blocks compaction."
     )
 

@@ -75,7 +75,7 @@ class WithJobs:
                 options = shlex.join([f"--handler={job.handler}", "--reason=upgrade", "--", job.id])
                 raise ConversionError(
                     f"Job {job.id!r} of {job.handler!r} is {status}, and nothing would run it after the conversion. "
-                    "Run your old program until all its jobs have finished. If you don't need this one, cancel it "
+                    "Run your old program until all its jobs have finished. To drop the rest of this one, cancel it "
                     f'with `old 65d44cfa cancel "$LOCATION" {options}`, and run your old program once more, so that '
                     "the job's cleanup runs."
                 )
