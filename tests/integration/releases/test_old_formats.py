@@ -138,6 +138,7 @@ def test_converted_journal_reuses_finished_charges_and_looks_up_or_stops_at_the_
 
     assert printed.count("Unfinished effect") == 4
     assert "Keep your program's effect keys" in printed
+    assert "uncertain" in upgrade.shell(re.findall("Run `(journal status .*?)`", printed)[0], status=1)
     assert Path(upgrade.location, "data.mdb").read_bytes() == data
     upgrade.check_shop(upgrade.new, has_idempotency_keys=False)
     with journal.open(upgrade.new) as j:

@@ -8,6 +8,7 @@ The old journal is only read. "Convert a journal" in docs/internals/format.md sh
 import argparse
 import contextlib
 import os
+import shlex
 import shutil
 import sys
 from collections.abc import Iterator
@@ -90,7 +91,8 @@ def convert(options: argparse.Namespace) -> list[str]:
         (work / "journal").rename(new)  # This comes last, so that everything is complete if the journal exists.
         flush(str(new.parent))
     done = f"Converted the journal to {new}. Rename the old directory or schema now, so that no program uses it again."
-    return [done, *contents.notes, *unfinished]
+    status = f"Run `journal status {shlex.quote(str(new))}`. It also lists uncertain effects, which may have happened."
+    return [done, *contents.notes, *unfinished, status]
 
 
 if __name__ == "__main__":

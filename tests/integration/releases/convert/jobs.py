@@ -55,7 +55,7 @@ class _Survey:
     handlers: dict[str, _Handler] = field(default_factory=dict)
     schedules: set[str] = field(default_factory=set)
     expired_inputs: dict[int, records.OperationRecord] = field(default_factory=dict)
-    streams_with_events: set[str] = field(default_factory=set)
+    last_events: dict[str, int] = field(default_factory=dict)
     last_resets: dict[str, OldRecord] = field(default_factory=dict)
     incomplete_jobs: dict[tuple[str, int], str] = field(default_factory=dict)
     """The status of each job that has failed or was cancelled, by its handler and the position of its input."""
@@ -65,7 +65,7 @@ class _Survey:
         fields = old.fields
         self.last_at = fields.get("at", self.last_at)
         if old.kind == "OperationRecord":
-            self.streams_with_events.add(fields["stream"])
+            self.last_events[fields["stream"]] = old.position
         elif old.kind == "ResetRecord":
             self.last_resets[fields["stream"]] = old
 
@@ -110,7 +110,7 @@ def convert(dump: Dump) -> Contents:
     for (name, status), count in sorted(counts.items()):
         notes.append(
             f"{status.capitalize()} jobs of {name!r}: {count:,}. Nothing will finish their work. To check them, "
-            f'search the history for "{status}".'
+            f'search the history for "status":"{status}".'
         )
     return Contents(_log(dump, survey), _rows(dump, survey, notes), _history(dump, survey), notes)
 
@@ -158,8 +158,10 @@ def _erasure_marks(survey: _Survey) -> Iterator[records.CompactionRecord]:
     Without it, a reducer would report the inputs as missing. After a reset, `append` would also accept the ID of a
     finished job again, and a consumer would repeat that job.
     """
-    streams = survey.streams_with_events | {each.stream for each in survey.expired_inputs.values()}
-    for stream in sorted(streams & survey.private_streams):
+    last_inputs = dict(survey.last_events)
+    for position, event in survey.expired_inputs.items():
+        last_inputs[event.stream] = max(position, last_inputs.get(event.stream, 0))
+    for stream in sorted(last_inputs.keys() & survey.private_streams):
         reset = survey.last_resets.get(stream)
         yield records.CompactionRecord(
             stream,
@@ -169,7 +171,7 @@ def _erasure_marks(survey: _Survey) -> Iterator[records.CompactionRecord]:
             epoch_position=reset.position if reset else 0,
             last_dropped=0,
             floor=0,
-            is_state_erased=True,
+            is_state_erased=reset is None or last_inputs[stream] > reset.position,
             has_erasures=True,
         )
 
