@@ -31,10 +31,13 @@ def drop_an_undo() -> None:
 
 
 def ship_without_committing() -> None:
+    """Also undo such a saga. It would otherwise stop for an operator, and the campaign would never reach its checks."""
+
     def new_event(kind: str, step: str | None = None, value: object = None) -> SagaEvent:
         return SagaEvent(kind, None if kind == "committed" else step, value)
 
     mock.patch.object(steps, "SagaEvent", new_event).start()
+    mock.patch.object(undos, "_check_possible").start()
 
 
 def time_out_without_a_last_poll() -> None:
