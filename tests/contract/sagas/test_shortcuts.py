@@ -102,10 +102,11 @@ def test_worker_takes_over_after_run_has_failed(new_journal_location, monkeypatc
     monkeypatch.setattr("journal.sagas.callers._PATIENCE_SECONDS", NEVER_SECONDS)
     charge = Stub(NotPerformed("503"), "receipt")
     saga = Saga("order", int, [Step("charge", charge, undo=Undo(Stub()))])
-    with journal.open(new_journal_location(), create=True, state=saga.reducer) as j, saga.consumer(j):
+    with journal.open(new_journal_location(), create=True, state=saga.reducer) as j:
         assert saga.run(j, "1", 0).status == "running"
 
-        wait_until(lambda: saga.get(j, "1").status == "done")
+        with saga.consumer(j):  # If it started earlier, it could finish the saga before `run` has returned.
+            wait_until(lambda: saga.get(j, "1").status == "done")
 
     assert len(charge.calls) == 2
 
