@@ -170,6 +170,19 @@ def test_search_finds_an_ended_saga_by_its_id(shop):
         assert linked_streams(site.get("/search", params={"q": "order/17"})) == ["order/17", "order/170"]
 
 
+def test_consumer_offers_no_dismissal_for_a_saga_until_it_has_ended(shop):
+    shop.work("1", "2")
+    query = {"name": "order", "stream": "order/1"}
+
+    with shop.site() as site:
+        assert "action=dismiss-stream" not in site.get("/consumer", params=query).raise_for_status().text
+
+    shop.decide("cancel", "order/1")
+    shop.work()
+    with shop.site() as site:
+        assert "action=dismiss-stream" in site.get("/consumer", params=query).text
+
+
 def test_form_that_is_stale_or_not_allowed_changes_nothing(shop):
     shop.failures["charge 1"] = NotPerformed("the bank is down")
     shop.work("1")
