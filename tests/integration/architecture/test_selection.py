@@ -91,6 +91,7 @@ def collect(*arguments: str) -> list[str]:
 
 
 @pytest.mark.slow(nightly=True)
+@pytest.mark.timeout(900)
 @pytest.mark.usefixtures("postgres_server")  # Without a server, the PostgreSQL cases are deselected.
 def test_printed_id_selects_its_test_without_any_option() -> None:
     """Takes one case of each file, API and store. A new process also exposes IDs that depend on hashes or addresses."""
