@@ -1,7 +1,5 @@
 """Round trips and reads of `run_rows` and `preview_rows`."""
 
-import tracemalloc
-
 import journal
 from journal import Intent
 
@@ -57,18 +55,15 @@ def test_new_row_takes_no_round_trip_besides_its_commits(new_postgres_url, count
     assert count_trips(40) - count_trips(20) == 20 * 2  # the commits of the intent and of the outcome
 
 
-def test_new_rows_read_nothing_of_the_finished_ones(tmp_path):
-    def count_bytes(finished):
-        """Return the peak memory of a run. Its IDs need the index of spellings, and it repeats some old rows."""
+def test_new_rows_read_nothing_of_the_finished_ones(tmp_path, lmdb_reads, no_timed_work):
+    def count_rows(finished):
+        """Return the rows that a run reads. Its IDs need the index of spellings, and it repeats some old rows."""
         rows = {f"Row-{number:06}": number for number in range(finished + 10)}
         with journal.open(tmp_path / str(finished), create=True) as j:
             j.run_rows("crm", dict(list(rows.items())[:finished]), intents=push)
-            latest = dict(list(rows.items())[-20:])
-            tracemalloc.start()
-            try:
-                assert j.run_rows("crm", latest, intents=push).left == ()
-                return tracemalloc.get_traced_memory()[1]
-            finally:
-                tracemalloc.stop()
+        with journal.open(tmp_path / str(finished)) as j:
+            lmdb_reads.clear()
+            assert j.run_rows("crm", dict(list(rows.items())[-20:]), intents=push).left == ()
+            return lmdb_reads["rows"]
 
-    assert count_bytes(3_000) < 2 * count_bytes(30)
+    assert 0 < count_rows(3_000) <= count_rows(30)
