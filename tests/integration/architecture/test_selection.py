@@ -62,6 +62,7 @@ def run_pytest(root: Path, modules: dict[str, str], *arguments: str) -> str:
         (["-n1", "tests/unit/test_a.py::test_nightly"], {"nightly"}),
     ],
 )
+@pytest.mark.slow(nightly=True)
 def test_arguments_select_tests(tmp_path: Path, arguments: list[str], expected: set[str]) -> None:
     modules = {"unit/test_a.py": SPEEDS, "faults/test_b.py": "def test_fault(): pass"}
 
@@ -70,6 +71,7 @@ def test_arguments_select_tests(tmp_path: Path, arguments: list[str], expected: 
     assert set(re.findall(r"PASSED \S+::test_(\w+)", output)) == expected, output
 
 
+@pytest.mark.slow(nightly=True)
 def test_each_case_runs_on_one_store_in_ci_and_on_the_other_nightly(tmp_path: Path) -> None:
     def passed(directory: str, *arguments: str) -> set[tuple[str, str]]:
         output = run_pytest(tmp_path / directory, {"integration/cli/test_a.py": STORES}, *arguments)

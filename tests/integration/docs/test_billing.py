@@ -407,6 +407,7 @@ class Servers(Workers):
         return False
 
 
+@pytest.mark.slow(nightly=True)
 def test_renewals_and_dunning_survive_kills(new_journal_location: Callable[[], str]) -> None:
     names = [f"c{number}" for number in range(CUSTOMERS)]
     unpaid, late = names[0::6], names[1::6]  # A late customer gets a good card after the first decline.

@@ -113,6 +113,7 @@ def test_every_history_pays_each_seller_at_most_once_and_reports_the_truth(
 
 
 @pytest.mark.not_on("darwin", "win32", reason="the scenario inherits the guide's modules through a fork")
+@pytest.mark.slow(nightly=True)
 def test_no_crash_repeats_a_payout_or_loses_the_join() -> None:
     # A kill may leave the summary itself uncertain.
     edit("payouts.py", 'on_uncertain="continue"', 'idempotent="forever", on_uncertain="continue"')

@@ -58,6 +58,7 @@ def shop(monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
     del sys.modules["docs.examples.shop.shop"]
 
 
+@pytest.mark.slow(nightly=True)
 def test_shop_charges_once_and_sends_the_mails_that_match(shop: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     def scenario(j: Journal, work: Work) -> None:
         shop.stripe = bank = FakeStripe()
@@ -283,6 +284,7 @@ def deliveries(tmp_path: Path) -> Iterator[Any]:
         yield import_module("deliveries")
 
 
+@pytest.mark.slow(nightly=True)
 def test_webhooks_arrive_in_order_or_are_listed(deliveries: Any) -> None:
     async def scenario(j: AsyncJournal, work: AsyncWork) -> None:
         received: list[str] = []

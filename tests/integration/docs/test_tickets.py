@@ -205,6 +205,7 @@ def test_two_processes_without_create_survive_a_kill_and_a_migration(
 
 
 @pytest.mark.parametrize("store", ["lmdb", pytest.param("postgres", marks=pytest.mark.postgres)])
+@pytest.mark.slow(nightly=True)
 def test_sales_match_stripe_after_kills(
     store: str, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
